@@ -61,7 +61,7 @@ from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.issue import Issue
 from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
 from rewinddb.model.succession import SUCCESSION
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import NO_PEER_PROCESSES, Clients
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.listener import DriverListener

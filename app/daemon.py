@@ -26,10 +26,10 @@ from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
 from rewinddb.conf.settings import Settings
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.open_files import raise_open_file_limit
+from rewinddb.operating_system.garbage_collector import COLLECTOR
+from rewinddb.operating_system.open_files import raise_open_file_limit
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.data_loss_guard import DataMissing
 from rewinddb.server.data.deleted_log import LogDeleted

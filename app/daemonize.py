@@ -16,7 +16,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.publishing import LOST_AND_FOUND
+from rewinddb.operating_system.publishing import LOST_AND_FOUND
 from rewinddb.server.host.start_notice import when_started
 
 

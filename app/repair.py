@@ -40,7 +40,7 @@ from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, St
 from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, MISCOUNTED, UNREADABLE, Finding
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.os_calls import monotonic_seconds, sync_path
+from rewinddb.operating_system.os_calls import monotonic_seconds, sync_path
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of index functions)
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.cluster.discovery_state import read_discovery_state

@@ -23,7 +23,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import DropTable
 from rewinddb.model.errors import Corrupt, StorageDamaged
 from rewinddb.model.table_definition import paused_notices
-from rewinddb.publishing import publish_directory
+from rewinddb.operating_system.publishing import publish_directory
 from rewinddb.reql.context.historical_permissions import with_permission_effects
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.cluster.snapshot_files import installed_snapshot

@@ -22,7 +22,7 @@ from rewinddb.consensus.messages import Snapshot, decode_conf_state
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt, DiskFull, StorageDamaged
 from rewinddb.model.storage_findings import LOG
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.server.cluster.members import LEARNER, VOTER, current_members
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory

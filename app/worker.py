@@ -21,8 +21,8 @@ from importlib import import_module
 from queue import SimpleQueue
 from typing import Any, Final
 
-from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 from rewinddb.server.host.heap import release_free_memory_regularly
 from rewinddb.server.jobs.fork_server import ForkServer
 from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire

@@ -15,7 +15,7 @@ import msgspec
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.model.errors import Corrupt
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 PROVENANCE_FILE: Final = "lineage.json"

@@ -18,7 +18,7 @@ import msgspec
 
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.users import StoredCredential
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 
 RECORD_FILE: Final = "branch.json"
 DATA_DIR: Final = "data"

@@ -52,7 +52,7 @@ from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.os_calls import monotonic_seconds, sync_path
+from rewinddb.operating_system.os_calls import monotonic_seconds, sync_path
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes

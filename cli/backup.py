@@ -147,7 +147,7 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
     from rewinddb.backup.vaults.format.plan import NoBaseImage
     from rewinddb.dump.dump import default_top_directory
     from rewinddb.dump.formats.codec import codec_for_file, get_codec
-    from rewinddb.publishing import check_file
+    from rewinddb.operating_system.publishing import check_file
 
     output, vault_args = Output(flags, to_stderr=file == "-"), VaultArguments.pop_from(flags)
     with output.errors():

@@ -20,9 +20,9 @@ import click
 from click.shell_completion import CompletionItem
 
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedGroup
-from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_invisible
+from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 from rewinddb.server import VERSION
 
 

@@ -27,9 +27,9 @@ from rewinddb.cli.rethinkdb_options import (
     translate_options,
 )
 from rewinddb.conf.settings import load
-from rewinddb.fast_imports import gc_paused_for_imports
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import parse_duration_ms
+from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 
 PASSWORD_VARIABLE = "REWINDDB_PASSWORD"
 

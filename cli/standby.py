@@ -14,7 +14,7 @@ from rewinddb.cli.click_classes import ExistingDataDir, SectionedGroup
 from rewinddb.cli.options import output_options
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output
 from rewinddb.model.formatting import format_duration, format_time
-from rewinddb.os_calls import wall_seconds
+from rewinddb.operating_system.os_calls import wall_seconds
 
 data_dir_option = click.option(
     "--data-dir", required=True, type=ExistingDataDir(), metavar="DIR", help="The standby's data directory."

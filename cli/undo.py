@@ -18,7 +18,7 @@ from rewinddb.cli.output import EXIT_CODES, Output, parse_key, terminal_width
 from rewinddb.cli.undo_report import format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.publishing import publish_file
+from rewinddb.operating_system.publishing import publish_file
 
 
 @click.command("undo", cls=SectionedCommand, epilog=EXIT_CODES)

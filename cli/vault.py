@@ -27,9 +27,9 @@ from rewinddb.cli.vault_arguments import VaultArguments, pop_retention, retentio
 from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
-from rewinddb.os_calls import sync_file
-from rewinddb.ownership import secret_mode
-from rewinddb.publishing import publish_file
+from rewinddb.operating_system.os_calls import sync_file
+from rewinddb.operating_system.ownership import secret_mode
+from rewinddb.operating_system.publishing import publish_file
 
 PROBE_TIMEOUT_S: Final = 15.0
 STARTING: Final = "starting"

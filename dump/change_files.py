@@ -24,8 +24,8 @@ import msgspec
 import orjson
 
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.os_calls import sync_file
-from rewinddb.publishing import check_file, has_name, locked_file, publish_file, reporting_os_errors
+from rewinddb.operating_system.os_calls import sync_file
+from rewinddb.operating_system.publishing import check_file, has_name, locked_file, publish_file, reporting_os_errors
 
 SAVE_INTERVAL_S: Final = 1.0
 ROTATION_WAIT_S: Final = 0.2  # logrotate fails if the file exists that it is about to create

@@ -30,9 +30,9 @@ from rethinkdb.net import SocketWrapper
 from rethinkdb.ql2_pb2 import VersionDummy
 
 from rewinddb.dump.invalid_text import InvalidText
-from rewinddb.keepalive import enable_keepalive
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.operating_system.keepalive import enable_keepalive
 
 log = logging.getLogger("rewinddb.dump")
 r = RethinkDB()

@@ -40,7 +40,7 @@ from rewinddb.dump.source import (
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Selection
-from rewinddb.publishing import publish_file
+from rewinddb.operating_system.publishing import publish_file
 
 
 @dataclass(frozen=True)

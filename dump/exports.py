@@ -27,7 +27,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection
 from rewinddb.dump.source import SourceTable, TablePrefetcher, check_tables_not_replaced, open_source
 from rewinddb.model.selection import Selection
-from rewinddb.publishing import publish_directory
+from rewinddb.operating_system.publishing import publish_directory
 
 _SPREADSHEET_DELIMITER = re.compile(r"[,;\t]")  # a spreadsheet may split unquoted text at each of them
 _FORMULA_PREFIXES = tuple("=+-@\uff1d\uff0b\uff0d\uff20")

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from rewinddb.open_files import DESCRIPTORS
+from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.connection import refusal_text
 from rewinddb.proxy.sockets import BACKLOG
 

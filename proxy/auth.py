@@ -18,7 +18,7 @@ from typing import Final, TypeVar
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.users import StoredCredential, StoredKeys
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 K = TypeVar("K")
 V = TypeVar("V")

@@ -18,9 +18,9 @@ from typing import Any, Final, Protocol
 import orjson
 from twisted.internet import defer
 
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.garbage_collector import COLLECTOR
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import FiberPool, Timers

@@ -30,7 +30,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     RewindError,
 )
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.fiber_stack import call_below_event_loop
 from rewinddb.reql.context.responses import (
     DeferredResponse,

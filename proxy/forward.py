@@ -45,7 +45,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
 )
 from rewinddb.model.users import USERS, Login
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.connection_order import Chain, ConnectionOrder, Place, RefusedChains
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler

@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable
 from typing import Any, Final
 
-from rewinddb.open_files import DESCRIPTORS
+from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.tls_transport import TlsTransport
 
 HIGH_WATER_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses

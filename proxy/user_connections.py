@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
-from rewinddb import open_files
+from rewinddb.operating_system import open_files
 from rewinddb.proxy.user_slots import UserSlots
 
 log = logging.getLogger("rewinddb.proxy")

@@ -21,7 +21,7 @@ from rocksdict import DBCompressionType, Options, SstFileWriter
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt
-from rewinddb.os_calls import sync_path
+from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.storage.catalog_documents import save_catalog
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix

@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 from typing import Final
 
 from rewinddb.model.errors import RewindError, StorageDamaged
-from rewinddb.os_calls import sync_path
+from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.storage.manifest import CURRENT
 from rewinddb.storage.rocks import damage_error
 

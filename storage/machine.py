@@ -48,7 +48,7 @@ from rewinddb.model.effect_types import (
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
 from rewinddb.storage.engine import Engine, WriteSet

@@ -14,7 +14,7 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.os_calls import write_atomically
+from rewinddb.operating_system.os_calls import write_atomically
 
 REPLACED_NAME: Final = "replaced.msgpack"  # the saved history, in the storage directory
 MAX_BYTES: Final = 16 << 20

@@ -11,7 +11,7 @@ from typing import Final
 
 from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, WriteBufferManager
 
-from rewinddb.open_files import RESERVED_SHARE, limit, max_engine_files
+from rewinddb.operating_system.open_files import RESERVED_SHARE, limit, max_engine_files
 
 # A snapshot consists of RocksDB's files, so all members must write a format that the others can read, whatever the
 # default of their library is.

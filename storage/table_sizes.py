@@ -15,7 +15,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage.engine import Reader, StoredFile
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 

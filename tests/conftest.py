@@ -26,7 +26,7 @@ from itertools import count
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
-from rewinddb.os_calls import sync_file
+from rewinddb.operating_system.os_calls import sync_file
 from rewinddb.storage import rocks, tombstone_ranges
 from tests.example_counts import FULL_EXAMPLES
 

@@ -15,6 +15,7 @@ from rewinddb.moved_modules import aliases
     [
         "rewinddb.backup.vault",
         "rewinddb.backup.archives.tar_input",
+        "rewinddb.os_calls",
         "rewinddb.proxy.reql.terms.math",
         "rewinddb.server.commands.main",
         "rewinddb.server.monitoring.log_output",

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from rewinddb.model.errors import DiskFull, RewindError, SyncFailed
-from rewinddb.os_calls import sync_data, sync_path
+from rewinddb.operating_system.os_calls import sync_data, sync_path
 
 NO_SPACE: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 _FULL: Final = NO_SPACE | {errno.EROFS}

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.wal.files import OsFiles
 from rewinddb.wal.log_state import LogState
 from rewinddb.wal.reader import OpenedLog, add_segment

@@ -44,7 +44,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.model.succession import KEY, SUCCESSION, Succession
-from rewinddb.os_calls import wall_seconds
+from rewinddb.operating_system.os_calls import wall_seconds
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
 from rewinddb.server.cluster.members import VOTER, current_members
 

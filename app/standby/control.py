@@ -15,7 +15,7 @@ import msgspec
 from rewinddb.app.standby.files import JobStatus, Promotion, Request, StandbyFiles, State, is_locked
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_duration, format_time
-from rewinddb.os_calls import boot_seconds, locked_directory, wall_seconds
+from rewinddb.operating_system.os_calls import boot_seconds, locked_directory, wall_seconds
 
 MAX_LAG_S: Final = 60.0  # beyond the delay
 MAX_SILENCE_S: Final = 30.0  # of a job that is following

@@ -22,7 +22,7 @@ import msgspec
 from msgspec import Struct
 
 from rewinddb.model.errors import Corrupt
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 
 T = TypeVar("T")
 State = Literal["restoring", "following", "lagging", "failing", "stopped", "promoting", "promoted"]

@@ -45,7 +45,7 @@ from rewinddb.model.errors import BadSetting, RewindError, StorageDamaged
 from rewinddb.model.formatting import format_time
 from rewinddb.model.succession import Succession, succession_of
 from rewinddb.model.table_definition import paused_notices
-from rewinddb.os_calls import sync_path
+from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.data_directory import STAGING, DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader

@@ -31,7 +31,7 @@ from rewinddb.model.effect_types import PutSystem, named
 from rewinddb.model.erasure import ErasureList
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.model.storage_findings import Finding
-from rewinddb.os_calls import boot_seconds
+from rewinddb.operating_system.os_calls import boot_seconds
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.integrity.records import delete_damaged_files, set_rows_aside
 from rewinddb.storage.checking import open_checked

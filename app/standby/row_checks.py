@@ -14,7 +14,7 @@ from rewinddb.app.standby.replayed_rows import ReplayedRows
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError, StorageDamaged
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.integrity.check import REPORT_INTERVAL_S, Check, CheckResult, CheckStorage
 from rewinddb.server.integrity.read_errors import RETRY_S, ReadErrors, Unconfirmed
 from rewinddb.server.integrity.scrub import ScrubSchedule

@@ -14,7 +14,7 @@ import msgspec
 from rewinddb.backup.vaults.format.manifest import ImageBlock
 from rewinddb.backup.vaults.format.sealing import content_hash, seal
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.control_groups import core_count
+from rewinddb.operating_system.control_groups import core_count
 from rewinddb.server.host.memory import workers_that_fit
 
 MAX_CONCURRENT_UPLOADS: Final = 4  # concurrent uploads per process

@@ -19,7 +19,7 @@ from rewinddb.backup.images.table_reader import TablePart, read_rows, reading_or
 from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.control_groups import core_count
+from rewinddb.operating_system.control_groups import core_count
 from rewinddb.server.host.heap import reuse_large_blocks
 from rewinddb.server.host.memory import workers_that_fit
 from rewinddb.server.jobs.process_pool import ProcessPool

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, LABEL, StoreTraits, partial_name
-from rewinddb.os_calls import atomic_file, sync_path
+from rewinddb.operating_system.os_calls import atomic_file, sync_path
 
 T = TypeVar("T")
 

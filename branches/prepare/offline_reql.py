@@ -16,7 +16,7 @@ import orjson
 
 from rewinddb.branches.prepare.audit import WriteAudit
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.os_calls import monotonic_seconds, wall_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.disk import NO_DISK
 from rewinddb.reql.context.env import Data, Env

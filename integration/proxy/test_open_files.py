@@ -15,7 +15,7 @@ from integration.kit.raw_driver import LOG_IN
 from integration.kit.readers import DEADLINE_S, PROCESSES, readers_of
 from integration.kit.vaults import add_vault, done
 from integration.kit.waiting import wait_until
-from rewinddb.open_files import ENGINE_SHARE, RESERVED
+from rewinddb.operating_system.open_files import ENGINE_SHARE, RESERVED
 from rewinddb.server.readers.placement import INITIAL_QUERIES
 from tests import pem
 

@@ -44,7 +44,7 @@ from rewinddb.migration.upstream.servers import UpstreamServers, parse_servers
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.connection import Connection
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.cluster.members import Member

@@ -39,7 +39,7 @@ from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.rethinkdb.tree_keys import END, START
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import USERS
-from rewinddb.publishing import publish_directory
+from rewinddb.operating_system.publishing import publish_directory
 from rewinddb.reql.terms.indexes import hook_from_blob, index_from_blob
 from rewinddb.reql.terms.layouts import DEFAULT_TAG
 from rewinddb.server.cluster.new_log import create_log

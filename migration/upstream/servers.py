@@ -8,11 +8,11 @@ import ssl
 from collections.abc import Callable
 from typing import Final, TypeVar
 
-from rewinddb.keepalive import enable_keepalive
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.keepalive import enable_keepalive
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 log = logging.getLogger("rewinddb.proxy")
 

@@ -37,7 +37,7 @@ from twisted.web import resource, server
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.listen_address import ListenAddress
-from rewinddb.open_files import DESCRIPTORS
+from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.server_state import ServerState

@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sized
 from typing import Any, Final, NoReturn, TypeVar
 
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.reql.compilation.call_runners import call_runner, has_spread
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.context.permissions import SYSTEM_DB

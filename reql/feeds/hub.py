@@ -23,11 +23,11 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
 from typing import Any, Final, NamedTuple, Protocol, cast
 
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.stretches import StretchList
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import IsBusy
 from rewinddb.reql.feeds.change_stream.registry import StreamRegistry

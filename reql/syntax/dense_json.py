@@ -14,8 +14,8 @@ from typing import Any, Final
 import msgspec
 import orjson
 
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 
 MAX_STEP_BYTES: Final = 64 << 10
 MAX_BYTES_PER_CONTAINER: Final = 64  # in sparser text, splitting would take about as long as parsing

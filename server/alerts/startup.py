@@ -7,7 +7,7 @@ from functools import partial
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.issue import Issue
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.alerts.accidents import AccidentReporter
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.documents import TARGETS, Alert

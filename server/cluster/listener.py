@@ -20,7 +20,7 @@ from rewinddb.consensus.connections import describe_tls_error
 from rewinddb.consensus.handshake import MAC_BYTES, AuthenticationFailed, KeyExchange
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
-from rewinddb.open_files import DESCRIPTORS
+from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.cluster.cluster import Cluster

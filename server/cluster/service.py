@@ -28,7 +28,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.model.users import USERS
-from rewinddb.os_calls import boot_ns
+from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.context.env import World

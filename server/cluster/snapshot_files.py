@@ -30,7 +30,7 @@ import msgspec
 from rewinddb.consensus.messages import Natural, Snapshot
 from rewinddb.model.errors import Corrupt, StorageDamaged
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.os_calls import sync_path
+from rewinddb.operating_system.os_calls import sync_path
 
 FORMAT: Final = "rocksdb checkpoint 2"  # also the link feature of a member that accepts it
 HASHED_FORMAT: Final = "rocksdb checkpoint 1"

@@ -24,7 +24,7 @@ from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.origin import WritingQuery
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, Subscribe

@@ -21,7 +21,7 @@ from types import FrameType
 from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 SCHEDSTAT: Final = Path("/proc/thread-self/schedstat")
 

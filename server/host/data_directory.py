@@ -36,9 +36,9 @@ from typing import Any
 from uuid import uuid4
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
-from rewinddb.os_calls import sync_path, write_atomically
-from rewinddb.ownership import other_owner
-from rewinddb.publishing import LOST_AND_FOUND
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.ownership import other_owner
+from rewinddb.operating_system.publishing import LOST_AND_FOUND
 from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR
 from rewinddb.server.host.rethinkdb_files import LOG_FILE, is_rethinkdb_directory
 

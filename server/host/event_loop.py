@@ -9,7 +9,7 @@ import asyncio
 from functools import cache
 from typing import Any, Final
 
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.host import log_output
 
 RECURSION_LIMIT: Final = 16_000  # frames; a query term takes up to seven

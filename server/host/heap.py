@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.garbage_collector import COLLECTOR
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.host.cpu import cpu_wait_s
 
 IDLE_UTILIZATION: Final = 0.2  # below this CPU utilization the process counts as idle

@@ -25,7 +25,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
 from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
-from rewinddb.os_calls import boot_id, boot_ns, write_atomically
+from rewinddb.operating_system.os_calls import boot_id, boot_ns, write_atomically
 from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.server")

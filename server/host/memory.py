@@ -17,8 +17,8 @@ from typing import Final
 
 import psutil
 
-from rewinddb.control_groups import cgroup_directories
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.control_groups import cgroup_directories
 
 log = logging.getLogger("rewinddb.server")
 

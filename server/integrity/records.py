@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from rewinddb.model.documents import Row
 from rewinddb.model.storage_findings import Finding
 from rewinddb.model.undecodable import UNDECODABLE
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.leftovers import DAMAGED_DIR
 from rewinddb.server.integrity.check import Position

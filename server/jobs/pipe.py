@@ -8,7 +8,7 @@ from queue import Empty, SimpleQueue
 from typing import Any, Final, Generic, Never, TypeVar, get_type_hints
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.jobs.messages import AnyRequest, Progress, from_wire, message_types
 
 PROGRESS_INTERVAL_S: Final = 0.25

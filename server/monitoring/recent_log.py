@@ -14,7 +14,7 @@ from typing import Final, NamedTuple, TypedDict
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.pseudo_time import make_time
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.context.env import Env
 from rewinddb.server.host.log_output import message_of
 from rewinddb.server.host.log_writer import BackgroundHandler

@@ -11,7 +11,7 @@ import msgspec
 
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.os_calls import monotonic_seconds, wall_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.server.cluster.cluster import Cluster

@@ -11,7 +11,7 @@ import socket
 
 import msgspec
 
-from rewinddb.open_files import DESCRIPTORS
+from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.acceptor import refuse
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, HandoffState, SendConnection

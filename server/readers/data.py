@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader
-from rewinddb.os_calls import boot_ns
+from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData

@@ -12,14 +12,14 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any
 
-from rewinddb import open_files
 from rewinddb.conf.settings import Settings
-from rewinddb.garbage_collector import COLLECTOR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DropTable, SystemEffect, named
 from rewinddb.model.succession import SUCCESSION
 from rewinddb.model.users import USERS
+from rewinddb.operating_system import open_files
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.proxy.auth import CredentialCache, UserDirectory
 from rewinddb.proxy.clients import ClientLimits, Clients, PeerProcessClients
 from rewinddb.proxy.connection import Connection, SendConnection

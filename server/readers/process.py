@@ -22,7 +22,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from rewinddb.conf.settings import Settings
-from rewinddb.garbage_collector import COLLECTOR
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.server.host import log_output
 from rewinddb.server.host.event_loop import GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
 from rewinddb.server.host.heap import limit_malloc_arenas

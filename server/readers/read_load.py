@@ -11,7 +11,7 @@ from typing import Final
 from weakref import WeakKeyDictionary
 
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection
 from rewinddb.server.host.cpu import cpu_wait_s

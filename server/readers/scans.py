@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from rewinddb.model.errors import NotLeader, ReqlError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.forward import LinkLost
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.env import World

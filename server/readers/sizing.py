@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.conf.settings import Settings
-from rewinddb.control_groups import core_count
+from rewinddb.operating_system.control_groups import core_count
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.server.host.memory import ProcessMemory, available_bytes, cache_size
 from rewinddb.server.readers.shared_page import MEMORY, SharedPage

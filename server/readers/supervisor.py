@@ -20,7 +20,7 @@ from twisted.internet.defer import Deferred, DeferredList
 from rewinddb.conf.settings import Settings
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import RewindError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import HandoffState, SendConnection
 from rewinddb.proxy.listener import DriverListener

@@ -29,13 +29,13 @@ from rewinddb.cli.options import (
     pop_connection_params,
     pop_load_options,
 )
-from rewinddb.control_groups import core_count
 from rewinddb.dump import progress
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.restore_archive import RestoreSummary
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
+from rewinddb.operating_system.control_groups import core_count
 
 
 def echoing_command(*flags: Callable[[Any], Any]) -> click.Command:

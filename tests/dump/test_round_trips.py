@@ -465,7 +465,7 @@ def test_full_disk_keeps_the_previous_archive(server, tmp_path, monkeypatch):
     def full(handle):
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    monkeypatch.setattr("rewinddb.publishing.sync_file", full)
+    monkeypatch.setattr("rewinddb.operating_system.publishing.sync_file", full)
     output = command(server, dump.dump, "-f", tmp_path / "shop.tar", "--overwrite-file", code=1)
     assert "No space left on device" in output
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("shop.tar", b"of yesterday")]

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb import os_calls
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.restore.restore_directory import restore_to_directory
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.consensus.messages import Snapshot
 from rewinddb.model.catalog import Catalog
+from rewinddb.operating_system import os_calls
 from rewinddb.server.cluster.snapshot_files import IncomingSnapshot, OutgoingSnapshot, list_files
 from rewinddb.storage.bulk_load import BulkLoad
 from tests.backup.random_history import History

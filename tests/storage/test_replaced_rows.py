@@ -5,7 +5,7 @@ import os
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb import os_calls
+from rewinddb.operating_system import os_calls
 from rewinddb.storage.replaced_rows import OVERHEAD_BYTES, ReplacedRowHistory
 
 CHANGES = st.lists(st.tuples(st.integers(0, 2), st.integers(1, 2), st.integers(0, 3)), max_size=60)

@@ -5,8 +5,8 @@ import os
 
 import pytest
 
-from rewinddb import os_calls
 from rewinddb.model.errors import DiskFull, SyncFailed
+from rewinddb.operating_system import os_calls
 from rewinddb.wal import files as files_module
 from rewinddb.wal.files import OsFiles, fatal_error, read_all, write_all, write_zeros
 from tests.wal.lossy_disk import FOLDER, LossyDisk

@@ -37,7 +37,7 @@ from rewinddb.backup.vaults.planning.lineage import AmbiguousCluster, describe_m
 from rewinddb.backup.vaults.planning.restorable import skipped_images
 from rewinddb.backup.vaults.planning.successors import read_lineage
 from rewinddb.backup.vaults.planning.url_resolution import CLUSTER_CHOICE
-from rewinddb.os_calls import wall_seconds
+from rewinddb.operating_system.os_calls import wall_seconds
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 log = logging.getLogger("rewinddb.backup")

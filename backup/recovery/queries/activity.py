@@ -30,7 +30,7 @@ from rewinddb.model.effect_types import CreateDatabase, CreateTable, named
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import OriginReader
-from rewinddb.os_calls import write_atomically
+from rewinddb.operating_system.os_calls import write_atomically
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.catalog_documents import creation_effects
 

@@ -15,7 +15,7 @@ from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, is_truncated, list_marks, list_segments
 from rewinddb.backup.vaults.inheritance.stopped import QUIET_S
-from rewinddb.os_calls import wall_seconds
+from rewinddb.operating_system.os_calls import wall_seconds
 
 POLL_S: Final = 1.0
 MAX_POLLS: Final = 180  # in case the cluster's clock was set back

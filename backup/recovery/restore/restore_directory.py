@@ -28,7 +28,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import DiskFull
 from rewinddb.model.formatting import format_size
-from rewinddb.publishing import check_directory, publish_directory
+from rewinddb.operating_system.publishing import check_directory, publish_directory
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import RESTORING_SUFFIX, DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog

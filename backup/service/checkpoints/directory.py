@@ -32,7 +32,7 @@ from rewinddb.backup.recovery.reading.checkpoints import (
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.model.errors import RewindError
 from rewinddb.model.storage_findings import UNREADABLE, Finding
-from rewinddb.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity.records import new_generation
 from rewinddb.wal.segment import Segment

@@ -33,7 +33,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import DataDirectory

@@ -32,7 +32,7 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import Fibers

@@ -56,7 +56,7 @@ from rewinddb.backup.vaults.planning.successors import base_url, claim_location,
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock, WallClock
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.os_calls import boot_seconds, wall_seconds
+from rewinddb.operating_system.os_calls import boot_seconds, wall_seconds
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail
 from rewinddb.wal.record import Record

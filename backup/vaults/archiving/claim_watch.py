@@ -20,7 +20,7 @@ from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.model.errors import RewindError
-from rewinddb.os_calls import boot_seconds
+from rewinddb.operating_system.os_calls import boot_seconds
 
 LOCAL_POLL_S: Final = 1.0
 REMOTE_POLL_S: Final = 10.0  # object stores charge for listings

@@ -48,7 +48,7 @@ from rewinddb.backup.vaults.format.vault_contents import LOG, MARKS
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.os_calls import boot_seconds
+from rewinddb.operating_system.os_calls import boot_seconds
 
 LEASE_TIMEOUT_S: Final = 45.0
 """Longer than a disconnected writer needs to retry and write its next token."""

@@ -21,7 +21,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.os_calls import write_atomically
+from rewinddb.operating_system.os_calls import write_atomically
 
 WRITERS: Final = "writers"
 RENEW_INTERVAL_S: Final = 10.0

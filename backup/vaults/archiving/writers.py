@@ -17,7 +17,7 @@ from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import check_keys
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.os_calls import boot_seconds
+from rewinddb.operating_system.os_calls import boot_seconds
 
 
 class ServerJob(Struct, tag="server", frozen=True):

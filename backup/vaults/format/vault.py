@@ -40,7 +40,7 @@ from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, digest, unseal
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.user_paths import has_variable
-from rewinddb.os_calls import boot_seconds
+from rewinddb.operating_system.os_calls import boot_seconds
 
 FORMAT: Final = 1
 NAME: Final = re.compile(r"[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*\Z")

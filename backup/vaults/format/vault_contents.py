@@ -29,7 +29,7 @@ from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vaul
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.os_calls import wall_seconds
+from rewinddb.operating_system.os_calls import wall_seconds
 
 IMAGES = "images"
 LOG = "log"

@@ -23,7 +23,7 @@ from rewinddb.backup.vaults.format.vault import FORMAT, LABEL, Label, Vault, Vau
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.succession import Ancestry
-from rewinddb.os_calls import locked_directory
+from rewinddb.operating_system.os_calls import locked_directory
 
 
 class DeletionRefused(VaultUnavailable):

@@ -27,7 +27,7 @@ IMPATIENT, JUMPING = "impatient", "jumping"
 
 def make_blind() -> None:
     """Makes the reader in this process treat its own state as current."""
-    from rewinddb.os_calls import boot_ns
+    from rewinddb.operating_system.os_calls import boot_ns
     from rewinddb.server.readers.data import ReaderData
     from rewinddb.server.readers.shared_page import LEASE
 

@@ -22,7 +22,7 @@ from rewinddb.dump.driver_client import get_socket, r
 from rewinddb.migration.replication.worker.feed_barrier import BATCH_BYTES, QUEUE_CHANGES, FeedBarrier
 from rewinddb.migration.replication.worker.messages import RECEIVING_INTERVAL_S, TableSchema
 from rewinddb.migration.replication.worker.outbox import decode_event
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 _HEADER: Final = struct.Struct("<qL")  # the token, and the length of the body
 _PARTIAL: Final = Response.ResponseType.SUCCESS_PARTIAL

@@ -19,7 +19,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 MAX_UNACKED_BYTES: Final = 16 << 20
 MIN_READ_AHEAD_BYTES: Final = 1 << 20

@@ -45,7 +45,7 @@ from rewinddb.migration.replication.worker.range_estimator import RangeEstimator
 from rewinddb.model import datum as d
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.row_digests import parse_key_digest
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 RETHINKDB_CPU_SHARDS: Final = 8  # per table; each may contribute `max_batch_rows` to a batch
 

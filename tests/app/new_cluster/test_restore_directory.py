@@ -3,7 +3,6 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb import publishing
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
 from rewinddb.backup.recovery.restore import restore_directory as module
 from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
@@ -15,6 +14,7 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import BadSetting, DiskFull, FolderInUse, UnfitArchive
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
+from rewinddb.operating_system import publishing
 from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.alerts.targets_table import parse_target
 from rewinddb.server.host.data_directory import DataDirectory

@@ -39,7 +39,7 @@ from rewinddb.model.errors import BadSetting, DiskFull
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.succession import KEY, SUCCESSION
-from rewinddb.os_calls import locked_directory
+from rewinddb.operating_system.os_calls import locked_directory
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity import check
 from rewinddb.storage.checking import open_checked

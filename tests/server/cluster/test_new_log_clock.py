@@ -4,7 +4,7 @@ import time
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.log_clock import MS, SECOND
-from rewinddb.os_calls import boot_ns
+from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.server.cluster.new_log import create_log
 from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
 from tests.platforms import needs_linux

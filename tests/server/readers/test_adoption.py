@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.model.users import Login
-from rewinddb.open_files import DescriptorBudget
+from rewinddb.operating_system.open_files import DescriptorBudget
 from rewinddb.proxy.connection import HandoffState
 from rewinddb.server.readers import adoption
 

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb import os_calls
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
+from rewinddb.operating_system import os_calls
 from rewinddb.wal.segment import segment_name
 from tests.backup.service.checkpoints.kit import CheckpointServer
 from tests.platforms import path_of

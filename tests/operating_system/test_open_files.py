@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from rewinddb.open_files import MIN_LIMIT, WARN_EVERY_S, DescriptorBudget
+from rewinddb.operating_system.open_files import MIN_LIMIT, WARN_EVERY_S, DescriptorBudget
 
 CODE = """
 import resource, sys
-from rewinddb.open_files import raise_open_file_limit
+from rewinddb.operating_system.open_files import raise_open_file_limit
 resource.setrlimit(resource.RLIMIT_NOFILE, (50, int(sys.argv[1])))
 raise_open_file_limit()
 print(*resource.getrlimit(resource.RLIMIT_NOFILE))

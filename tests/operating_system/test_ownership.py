@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from rewinddb.ownership import Owner, other_owner, secret_mode
+from rewinddb.operating_system.ownership import Owner, other_owner, secret_mode
 
 pytestmark = pytest.mark.needs("root")
 SERVICE = Owner(65534, 65533)

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import BinaryIO, Final
 
 from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
-from rewinddb.os_calls import sync_file, sync_path
-from rewinddb.ownership import other_owner
+from rewinddb.operating_system.os_calls import sync_file, sync_path
+from rewinddb.operating_system.ownership import other_owner
 
 LOST_AND_FOUND: Final = "lost+found"  # in the root of every new ext4 file system
 _MOUNTS: Final = Path("/proc/self/mountinfo")

@@ -16,7 +16,7 @@ from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
-from rewinddb.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds
 
 log = logging.getLogger("rewinddb.server")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb import publishing
 from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
-from rewinddb.publishing import publish_directory, publish_file
+from rewinddb.operating_system import publishing
+from rewinddb.operating_system.publishing import publish_directory, publish_file
 
 
 @contextmanager

@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from rewinddb import os_calls
+from rewinddb.operating_system import os_calls
 
 FULL_SYNC = 51  # F_FULLFSYNC of macOS
 

@@ -6,8 +6,8 @@ import weakref
 
 import pytest
 
-from rewinddb import garbage_collector
-from rewinddb.garbage_collector import (
+from rewinddb.operating_system import garbage_collector
+from rewinddb.operating_system.garbage_collector import (
     CLIENTS_PER_STEP,
     DOUBLED_TICKS,
     MAX_TRANSFER_TICKS,

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from rewinddb.control_groups import core_count
+from rewinddb.operating_system.control_groups import core_count
 
 
 def with_group(root, line, files):
