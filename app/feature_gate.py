@@ -58,7 +58,7 @@ class FeatureGate:
                     f"The cluster uses {feature}, which these members would ignore as the leader, because their "
                     f"version is older: {', '.join(names)}. Upgrade or remove them."
                 )
-                yield Issue("older_members", feature, True, text, {"feature": feature, "servers": names})
+                yield Issue.critical("older_members", feature, text, {"feature": feature, "servers": names})
 
     def leader_issues(self, leader_id: int | None) -> Iterator[Issue]:
         """Reports a downgraded leader. It answers `current_issues` without `issues`, but lists those of followers."""
@@ -68,7 +68,7 @@ class FeatureGate:
         for feature in self._required_features():
             if feature not in leader.features:
                 text = f"The leader {leader.name} ignores {feature}, because its version is older. Upgrade or stop it."
-                yield Issue("older_members", feature, True, text, {"feature": feature, "servers": [leader.name]})
+                yield Issue.critical("older_members", feature, text, {"feature": feature, "servers": [leader.name]})
 
     def _required_features(self) -> list[str]:
         """The features in use, or none if all members have all of them, which is much cheaper to find out."""

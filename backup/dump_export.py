@@ -144,7 +144,8 @@ def _write(
     try:
         counts = {str(table.name): table.rows for table in tables}
         output.add(
-            f"{top}/{CONTENTS}", encode_member(DumpContents(now_iso(), f"rewinddb {VERSION}", True, counts, log_index))
+            f"{top}/{CONTENTS}",
+            encode_member(DumpContents(now_iso(), f"rewinddb {VERSION}", view=True, rows=counts, log_index=log_index)),
         )
         for table in tables:
             output.add(f"{_path(top, table)}.info", encode_table_info(catalog, table))

@@ -67,7 +67,7 @@ def compare_undos(folder: Path, rows: int, rounds: int) -> None:
             start = r.now().run(hosts[0])
             for at, selection in enumerate(map(ITEMS.get, range(rows)) if is_many else [ITEMS]):
                 selection.update({"price": 0}).run(hosts[at % len(hosts)])
-            [line] = listing(start, True).run(hosts[0])
+            [line] = listing(start, folds=True).run(hosts[0])
             measure(server, SYSTEM.table("undos").insert({"query": line["query"], "wait": True}), costs[is_many])
             assert line["changed"] == rows and ITEMS.filter({"price": 0}).is_empty().run(hosts[0])
     print_row(rows, costs)

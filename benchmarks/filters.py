@@ -193,7 +193,7 @@ CASES: Final = (
     ),
     Case("half by a range", [_half("total")], [_half("total_copy")], BY_SCAN),
     _shape("`default` of a field", TABLE.filter(CUSTOMER.default(None).eq(7)), _customer(7)),
-    _shape("`default` of a condition", TABLE.filter(CUSTOMER.eq(7).default(False)), _customer(7)),
+    _shape("`default` of a condition", TABLE.filter(CUSTOMER.eq(7).default(False)), _customer(7)),  # noqa: FBT003
     _shape("count of an empty filter", TABLE.filter(lambda row: {}).count(), TABLE.count()),
     _listed(1500),
     _chain(50),

@@ -172,7 +172,7 @@ def draw(results: dict[int, dict[str, Growth]], path: Path) -> None:
     axes.set_xlabel("rows in the table")
     axes.set_ylabel(f"CPU per operation, {BASELINE_ROWS:,} rows = 1")
     axes.set_ylim(bottom=0)
-    axes.grid(True, which="major", alpha=0.25)
+    axes.grid(visible=True, which="major", alpha=0.25)
     axes.legend(frameon=False, fontsize=8, ncols=2)
     figure.tight_layout()
     figure.savefig(path, metadata={"Date": None})

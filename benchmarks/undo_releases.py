@@ -35,7 +35,7 @@ def write_history(server: ServerProcess, writes: int) -> dict[str, str]:
     ITEMS.between(BURST, BURST + FEW_ROWS).update({"price": r.row["id"] + 1000}).run(hosts[0])
     ITEMS.between(BURST, r.maxval).update({"name": r.row["id"]}).run(hosts[0])
     write_traffic(hosts, writes // 2)
-    lines = listing(start, True).run(hosts[0])
+    lines = listing(start, folds=True).run(hosts[0])
     return {field: line["query"] for field in SELECTIONS for line in lines if f"{field}:" in line["text"]}
 
 

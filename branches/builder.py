@@ -19,6 +19,7 @@ from rewinddb.branches.provenance import Provenance, create_first_checkpoint, ne
 from rewinddb.branches.record import DATA_DIR, BranchRequest
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerLauncher
 
 MAX_LINK_RETRIES: Final = 100  # while the storage engine is behind
@@ -131,6 +132,6 @@ class BranchBuilder:
             try:
                 return await source.link_rows(rows)
             except Overloaded:
-                await self._in_thread(shutil.rmtree, rows, True)
+                await self._in_thread(remove_tree, rows)
                 await self._pause(RETRY_S)
         return await source.link_rows(rows)

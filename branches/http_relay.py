@@ -37,7 +37,7 @@ class _Messages(Int32StringReceiver):
     def attach(self, reactor: Any, end: socket.socket) -> None:
         """Serves one end of a socket pair, and takes ownership of it."""
         with end:
-            end.setblocking(False)
+            end.setblocking(False)  # noqa: FBT003
             reactor.adoptStreamConnection(end.fileno(), socket.AF_UNIX, Factory.forProtocol(lambda: self))
 
     def _send(self, number: int, payload: bytes = b"") -> None:

@@ -46,10 +46,10 @@ def parse_request(name: Any, row: Mapping[str, Any], now_ms: int, keep_ms: int, 
     fields.any("name")
     at, expires = fields.any("at"), fields.any(EXPIRES)
     source = fields.text("from", "")
-    keeps_passwords = fields.flag("keep_passwords", False)
+    keeps_passwords = fields.flag("keep_passwords", default=False)
     allow = fields.any("allow") or []
     prepare = fields.text("prepare", "")
-    read_only = fields.flag("read_only", False)
+    read_only = fields.flag("read_only", default=False)
     fields.end()
     if prepare:
         checked(lambda: read_statements(prepare))

@@ -52,7 +52,7 @@ from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.operating_system.os_calls import monotonic_seconds, sync_path
+from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree, sync_path
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import reserved_bytes
@@ -347,7 +347,7 @@ class BranchService:
             yield folder, made
         finally:
             del self._creating[request.name]
-            await self._server.in_thread(shutil.rmtree, folder, True)
+            await self._server.in_thread(remove_tree, folder)
 
     def _record(self, request: BranchRequest, checkpoint: Checkpoint, port: int) -> BranchRecord:
         now_ms = self._server.now_ms()
@@ -464,19 +464,19 @@ def branch_issues(branches: BranchService) -> Iterator[Issue]:
                 f"Branch {name} uses {own} of disk space, nearly as much as a full copy, because it shares few "
                 f"files with the server. `rewinddb branch drop {name}` frees that space."
             )
-            yield Issue("branch_is_a_copy", name, False, text, {**info, "own_bytes": branch.size.own})
+            yield Issue.warning("branch_is_a_copy", name, text, {**info, "own_bytes": branch.size.own})
         if branch.state == PORT_TAKEN:
             text = f"Branch {name} is unreachable: another program uses its port {record.port}. Stop that program."
-            yield Issue("branch_port_taken", name, False, text, info)
+            yield Issue.warning("branch_port_taken", name, text, info)
         elif branch.state == FAILED:
             text = f"The process of branch {name} has failed. The reason is in {branch.folder / LOG_FILE}."
-            yield Issue("branch_failed", name, False, text, info)
+            yield Issue.warning("branch_failed", name, text, info)
     if branches.space_left <= 0:
         text = (
             f"Branches use {format_size(branches.used_bytes)} of disk space, which is their limit "
             "(`branches.max_bytes`): they refuse writes. Drop a branch, or reset a large one."
         )
-        yield Issue("branches_full", "", False, text, {"limit_bytes": branches.max_bytes})
+        yield Issue.warning("branches_full", "", text, {"limit_bytes": branches.max_bytes})
 
 
 def _close(sockets: Iterable[socket.socket]) -> None:

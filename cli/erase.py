@@ -40,7 +40,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
             return client.run_job("erasures", row, "erase", quiet=output.quiet, cancellation_hint=_cancellation_hint)
 
         if purge and not dry_run and not flags["yes"]:
-            _confirm(run(True), keys)
+            _confirm(run(is_dry=True), keys)
         row = run(dry_run)
         for warning in row["warnings"]:
             output.warn(warning)

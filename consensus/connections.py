@@ -208,7 +208,7 @@ class PeerConnection(TwistedProtocol):
     def connectionMade(self) -> None:
         """Starts the handshake and its timeout."""
         self._socket = self.transport
-        self._socket.registerProducer(self, True)
+        self._socket.registerProducer(self, streaming=True)
         self._timer = self._reactor.callLater(self._limits.handshake_timeout_s, self._on_handshake_timeout)
         self._write(self._handshake.begin())
 

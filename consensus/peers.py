@@ -346,7 +346,7 @@ class PeerLinks:
             if link is not None:
                 link.send(message)
             elif message.kind is Kind.SNAPSHOT:
-                self.reactor.callLater(0, self.member.report_snapshot, message.to, False)
+                self.reactor.callLater(0, partial(self.member.report_snapshot, message.to, delivered=False))
 
     def on_peer_connected(self, member_id: int) -> None:
         """A member has connected to this server."""

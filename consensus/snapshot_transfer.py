@@ -187,13 +187,13 @@ class SnapshotSender:
 
     def start(self, message: Message, now_s: float) -> None:
         """Starts sending the snapshot of `message`, replacing any transfer in progress."""
-        self._end(False)
+        self._end(delivered=False)
         assert message.snapshot is not None
         try:
             source = self._contents.open(message.snapshot)
         except (RewindError, OSError) as error:
             _log.warning("a snapshot for member %x cannot be read: %s", message.to, error)
-            self._report(False)
+            self._report(False)  # noqa: FBT003
             return
         self._current = _Transfer(transfer_id_of(message.snapshot), message, source)
         self._last_received_s = now_s
@@ -221,12 +221,12 @@ class SnapshotSender:
 
     def close(self) -> None:
         """Abandons the transfer because the link is permanently closed."""
-        self._end(False)
+        self._end(delivered=False)
 
     def tick(self, now_s: float) -> None:
         """Abandons the transfer if the receiver has been silent for too long."""
         if self._current is not None and now_s - self._last_received_s > self._timeout_s:
-            self._end(False)
+            self._end(delivered=False)
 
     def on_reply(self, part: TransferMessage, now_s: float) -> None:
         """Handles a message from the receiver."""
@@ -248,10 +248,10 @@ class SnapshotSender:
             self._fill_window()
         elif isinstance(part, SnapshotFailed):
             _log.warning("member %x rejected a snapshot: %s", transfer.message.to, part.reason[:500])
-            self._end(False)
+            self._end(delivered=False)
             self._on_rejected(part.reason)
         else:
-            self._end(True)
+            self._end(delivered=True)
 
     def _fill_window(self) -> None:
         transfer = self._current
@@ -271,7 +271,7 @@ class SnapshotSender:
                 self._on_rejected(str(error))
                 data = b""
             if not data:
-                self._end(False)
+                self._end(delivered=False)
                 return
             self._write(encode_transfer_message(SnapshotChunk(transfer.transfer_id, transfer.sent, data)))
             transfer.sent += len(data)

@@ -19,6 +19,14 @@ class Issue:
     description: str
     info: dict[str, Any]
 
+    @classmethod
+    def critical(cls, kind: str, about: str, description: str, info: dict[str, Any]) -> Issue:
+        return cls(kind, about, is_critical=True, description=description, info=info)
+
+    @classmethod
+    def warning(cls, kind: str, about: str, description: str, info: dict[str, Any]) -> Issue:
+        return cls(kind, about, is_critical=False, description=description, info=info)
+
     @property
     def id(self) -> str:
         """A stable ID, the same on every server for as long as the issue lasts."""

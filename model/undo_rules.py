@@ -154,7 +154,7 @@ class RowHistory(msgspec.Struct, array_like=True):
                     path: REPLACED for path, change in run.changed.items() if change.kind == FieldChangeKind.COUNTED
                 }
         if changed:
-            self.runs.append(WriteRun(position, position, False, changed=changed))
+            self.runs.append(WriteRun(position, position, is_target=False, changed=changed))
         self.row = row
 
     def untouched(self, fields: Collection[str]) -> set[str]:
@@ -197,7 +197,7 @@ class RowHistory(msgspec.Struct, array_like=True):
         for at, run in enumerate(self.runs):
             if run.unit in units:
                 self.has_kept_unit = True
-                self.runs[at] = kept = WriteRun(run.first, run.last, False, reverts=run.reverts)
+                self.runs[at] = kept = WriteRun(run.first, run.last, is_target=False, reverts=run.reverts)
                 add_changes(kept.changed, changes_between(_loaded(run.before), _loaded(run.after), ()))
 
     def append(self, row: RowText, position: int) -> None:
@@ -258,7 +258,7 @@ class HistoryBuilder:
         if row is None and run is self._after_insertion:
             runs.pop()
         elif row is not None and run.before is None and run.after is not None:
-            self._after_insertion = WriteRun(position, position, True, run.after, unit=run.unit)
+            self._after_insertion = WriteRun(position, position, is_target=True, before=run.after, unit=run.unit)
             runs.append(self._after_insertion)
         return runs[-1]
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import errno
 import fcntl
 import os
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -90,6 +91,11 @@ def write_atomically(
     """Replaces a file's contents through `atomic_file`. Raises OSError."""
     with atomic_file(path, mode=mode, sync=sync, temporary=temporary) as file:
         file.write(content)
+
+
+def remove_tree(path: Path) -> None:
+    """Deletes as much of a scratch directory as it can. The directory need not exist."""
+    shutil.rmtree(path, ignore_errors=True)
 
 
 @contextmanager

@@ -69,7 +69,7 @@ class Acceptor:
 
     def stop(self) -> None:
         """Stops accepting and closes the sockets."""
-        self.use_loop_server(False)
+        self.use_loop_server(enabled=False)
         for listening in self.listening:
             self._loop.remove_reader(listening.fileno())
             listening.close()
@@ -127,7 +127,7 @@ class Acceptor:
             self._accepted_at_last_backlog = -1
         elif self._accepted_at_last_backlog == self._accepted:
             log.warning("event loop stopped accepting connections; falling back to explicit accepts")
-            self.use_loop_server(False)
+            self.use_loop_server(enabled=False)
             return
         else:
             self._accepted_at_last_backlog = self._accepted
@@ -156,7 +156,7 @@ class Acceptor:
 
     def adopt(self, connection: socket.socket, protocol_factory: Callable[[], Any] | None = None) -> None:
         """Serves a socket that was accepted explicitly, or by another process."""
-        connection.setblocking(False)
+        connection.setblocking(False)  # noqa: FBT003
         connecting = self._loop.connect_accepted_socket(protocol_factory or self._protocol_factory, connection)
         self.adopting.add(task := self._loop.create_task(connecting))
         task.add_done_callback(self._adopted)
@@ -173,7 +173,7 @@ class Acceptor:
 
 def refuse(connection: socket.socket, reason: str) -> None:
     """Sends the reason for a refusal to a new connection and closes it."""
-    connection.setblocking(False)
+    connection.setblocking(False)  # noqa: FBT003
     with suppress(OSError):  # the client may have disconnected
         connection.send(refusal_text(reason))
     connection.close()

@@ -283,15 +283,15 @@ class Connection(SessionRunner, asyncio.Protocol):
         if is_waiting:
             return
         if self.clients.logins.is_current():
-            self._begin_handshake(True)
+            self._begin_handshake(is_confirmed=True)
         else:
-            self._pause(True)
+            self._pause(is_paused=True)
             self.clients.logins.confirm(self._begin_handshake)
 
     def _begin_handshake(self, is_confirmed: bool) -> None:
         """Only the first step of a handshake waits for its turn, which paces the later ones too."""
         if self.clients.login_scheduler.is_busy:
-            self._pause(True)
+            self._pause(is_paused=True)
             self.clients.login_scheduler.enqueue(partial(self._take_first_step, is_confirmed))
         else:
             self._take_first_step(is_confirmed)
@@ -299,7 +299,7 @@ class Connection(SessionRunner, asyncio.Protocol):
     def _take_first_step(self, is_confirmed: bool) -> None:
         self._is_catalog_confirmed, start_s = is_confirmed, self._pool.seconds()
         data, self._unread_handshake = self._unread_handshake, b""
-        self._pause(False)
+        self._pause(is_paused=False)
         self._receive_handshake(data)
         self.clients.login_scheduler.charge(self._pool.seconds() - start_s)
 
@@ -321,7 +321,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             elif isinstance(event, DelegateLogin):
                 self._delegate_login(event)
             elif isinstance(event, DelayLogin):
-                self._pause(True)
+                self._pause(is_paused=True)
                 self.clients.timers.callLater(event.seconds, self._end_hold)
             elif isinstance(event, HandshakeDone):
                 self._begin_session(event)
@@ -341,19 +341,19 @@ class Connection(SessionRunner, asyncio.Protocol):
             lambda: clients.users.refusal(user),
             self._authenticate_locally,
         )
-        self._pause(True)
+        self._pause(is_paused=True)
         self._handshake = DelegatedLogin(event, clients.other_servers, client)
 
     def _authenticate_locally(self, received: bytes) -> None:
         """Falls back to local authentication if no upstream server can check. The greeting was already sent."""
         self._pending_login = None
         self._handshake = handshake = self._make_handshake(lambda user: False)
-        self._pause(False)
+        self._pause(is_paused=False)
         self._handle(handshake.receive(received)[1:])
 
     def _end_hold(self) -> None:
         if isinstance(self._handshake, Handshake):
-            self._pause(False)
+            self._pause(is_paused=False)
             self._handle(self._handshake.resume_after_delay())
 
     def _check_key(self, event: CheckKey) -> None:
@@ -362,12 +362,12 @@ class Connection(SessionRunner, asyncio.Protocol):
         if login.is_cheap_to_verify(event.user):
             self._key_checked(login.verify_key(event.user, event.key))
             return
-        self._pause(True)
+        self._pause(is_paused=True)
         threads.deferToThread(login.verify_key, event.user, event.key).addCallbacks(self._key_checked, self._key_failed)
 
     def _key_checked(self, is_valid: bool) -> None:
         if isinstance(self._handshake, Handshake):
-            self._pause(False)
+            self._pause(is_paused=False)
             self._handle(self._handshake.key_checked(is_valid))
 
     def _key_failed(self, failure: Any) -> None:

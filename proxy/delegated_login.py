@@ -71,6 +71,10 @@ AuthServersFactory = Callable[[Callable[[], Catalog]], AuthServers]
 """Creates the `AuthServers` of a process, given a function that returns its newest catalog."""
 
 
+class Pause(Protocol):
+    def __call__(self, is_paused: bool) -> None: ...
+
+
 class AuthLink(asyncio.StreamReaderProtocol):
     """A connection to an authenticating server."""
 
@@ -100,7 +104,7 @@ class LoginClient:
         check_here: Restarts the handshake locally with the bytes received so far.
     """
 
-    pause: Callable[[bool], None]
+    pause: Pause
     perform: Callable[[list[HandshakeEvent]], None]
     note: Callable[[bool], None]
     refusal: Callable[[], str | None]
@@ -180,12 +184,12 @@ class DelegatedLogin:
         if not _is_success(challenge):
             return [challenge, HandshakeFailed("the server that has the password refused the user")]
         self._client.perform([challenge])
-        self._client.pause(False)
+        self._client.pause(is_paused=False)
         try:
             proof = await _read_message(self._received)
         except RewindError:
             return [_failure(_TOO_LONG, "Limited read buffer size."), HandshakeFailed("a message was too long")]
-        self._client.pause(True)
+        self._client.pause(is_paused=True)
         link.transport.write(proof)
         outcome = await link.answer()
         is_correct = _is_success(outcome)
@@ -195,7 +199,7 @@ class DelegatedLogin:
         refusal = self._client.refusal()
         if refusal is not None:
             return [_failure(_NOT_CHECKED, refusal), HandshakeFailed(refusal)]
-        self._client.pause(False)
+        self._client.pause(is_paused=False)
         self._received.feed_eof()
         return [outcome, HandshakeDone(self._start.user, one_at_a_time=False, rest=await self._received.read())]
 

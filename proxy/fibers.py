@@ -371,7 +371,7 @@ class FiberPool:
             except Exception as error:
                 self._result = _failure(as_reql_error(error))
             work = fiber = None
-            self._hub.switch(True)
+            self._hub.switch(True)  # noqa: FBT003
 
     def _switch_to(self, fiber: Fiber) -> None:
         """Runs a fiber until it blocks, yields or ends. Must be called from outside all fibers."""

@@ -44,7 +44,7 @@ class _AlwaysCurrent:
         return True
 
     def confirm(self, done: OnConfirmed) -> None:
-        done(True)
+        done(True)  # noqa: FBT003
 
     def has_known_leader(self) -> bool:
         return True

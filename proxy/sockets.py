@@ -45,7 +45,7 @@ def open_sockets(addresses: Sequence[ListenAddress], port: int, *, is_dual_stack
     with ExitStack() as cleanup:
         for one in list(map(cleanup.enter_context, sockets)):
             one.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)  # accepted sockets inherit it
-            one.setblocking(False)
+            one.setblocking(False)  # noqa: FBT003
             one.listen(BACKLOG)
         cleanup.pop_all()
     for error in skipped:
@@ -102,7 +102,7 @@ class TwistedPort:
     """Serves a port with a Twisted factory, over TLS unless `tls` is None. Raises as `bind_sockets`."""
 
     def __init__(self, reactor: Any, addresses: Sequence[ListenAddress], port: int, factory: Any, tls: Any) -> None:
-        served = factory if tls is None else TLSMemoryBIOFactory(tls, False, factory)
+        served = factory if tls is None else TLSMemoryBIOFactory(tls, isClient=False, wrappedFactory=factory)
         with ExitStack() as originals:  # the reactor makes copies
             opened = open_sockets(addresses, port, is_dual_stack=len(addresses) == 1)
             sockets = list(map(originals.enter_context, opened))

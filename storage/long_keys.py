@@ -75,7 +75,7 @@ def _entries_with_prefix(chunk: Chunk, beginning: bytes) -> Iterator[tuple[bytes
     """Yields (full key, primary key) of all long keys with the truncated key `beginning`."""
     first, end = beginning, after_prefix(beginning)
     while True:
-        keys, values = chunk(first, end, READ_ENTRIES, False)
+        keys, values = chunk(first, end, READ_ENTRIES, False)  # noqa: FBT003 (not in reverse)
         for value in values:
             key_at = 3 + int.from_bytes(value[1:3], "big")
             yield value[key_at:], value[3:key_at]

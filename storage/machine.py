@@ -566,7 +566,9 @@ class Machine:
             for effect in entry.effects:
                 self._apply_in_memory(effect)
             self.catalog.reuse_as_snapshot(entry.catalog)
-            self._parts.append(_Part(entry.changes, entry.log_index, dict.fromkeys(self._touched), False))
+            self._parts.append(
+                _Part(entry.changes, entry.log_index, dict.fromkeys(self._touched), has_packed_rows=False)
+            )
             self._staged_index, self._touched = entry.log_index, set()
         self._write_parts()
         while entry.unreported:

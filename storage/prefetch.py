@@ -190,7 +190,7 @@ def _cached_value(db: Any, key: bytes) -> Any:
     """
     if not db.key_may_exist(key):
         return None
-    may_exist, value = db.key_may_exist(key, True)
+    may_exist, value = db.key_may_exist(key, fetch=True)
     if not may_exist:  # another thread has just loaded the block
         return None
     return value or _UNKNOWN  # a secondary instance reports an unknown value as b""

@@ -306,26 +306,26 @@ class RocksReader:
                 return self._reverse_rows(options, low, high, limit)
             except _TooManySkips:
                 options.set_max_skippable_internal_keys(0)
-                first = self._rows(low, high, 1, False)
-                return _walk(self._db.iter(options), first[0][0], high, limit, True) if first else []
+                first = self._rows(low, high, 1, reverse=False)
+                return _walk(self._db.iter(options), first[0][0], high, limit, reverse=True) if first else []
         if limit <= STEPPED_ROWS:
-            return _walk(self._db.iter(options), low, high, limit, False)
-        rows: list[KeyValue] = list(islice(self._db.items(False, low, options), limit))
+            return _walk(self._db.iter(options), low, high, limit, reverse=False)
+        rows: list[KeyValue] = list(islice(self._db.items(backwards=False, from_key=low, read_opt=options), limit))
         if len(rows) < limit:
             start = rows[-1][0] + b"\0" if rows else low
-            rows += _walk(self._db.iter(options), start, high, limit - len(rows), False)
+            rows += _walk(self._db.iter(options), start, high, limit - len(rows), reverse=False)
         return rows
 
     def _reverse_rows(self, options: ReadOptions, low: bytes, high: bytes, limit: int) -> list[KeyValue]:
         if limit <= STEPPED_ROWS:
-            return _walk(self._db.iter(options), low, high, limit, True)
-        rows: list[KeyValue] = list(islice(self._db.items(True, high, options), limit))
+            return _walk(self._db.iter(options), low, high, limit, reverse=True)
+        rows: list[KeyValue] = list(islice(self._db.items(backwards=True, from_key=high, read_opt=options), limit))
         if rows and rows[0][0] >= high:
             del rows[0]
         if rows and rows[-1][0] < low:
-            del rows[bisect_left(rows, True, key=lambda row: row[0] < low) :]
+            del rows[bisect_left(rows, x=True, key=lambda row: row[0] < low) :]
         elif len(rows) < limit:
-            rows += _walk(self._db.iter(options), low, rows[-1][0] if rows else high, limit - len(rows), True)
+            rows += _walk(self._db.iter(options), low, rows[-1][0] if rows else high, limit - len(rows), reverse=True)
         return rows
 
     def row_reader(self, low: bytes, high: bytes) -> Callable[[int], list[KeyValue]]:
@@ -336,9 +336,9 @@ class RocksReader:
         options: Any = ReadOptions()  # the stub lacks the argument of `fill_cache`
         if self.readahead_bytes:
             options.set_readahead_size(self.readahead_bytes)
-        options.fill_cache(False)  # each block is read once, and caching it would add a tenth to the time
+        options.fill_cache(False)  # each block is read once, and caching it would add a tenth to the time  # noqa: FBT003
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; the closure keeps it alive
-        following = self._db.items(False, low, options) if low < high else iter(())
+        following = self._db.items(backwards=False, from_key=low, read_opt=options) if low < high else iter(())
         start = low
 
         def next_rows(limit: int) -> list[KeyValue]:
@@ -347,7 +347,7 @@ class RocksReader:
             if rows:
                 start = rows[-1][0] + b"\0"
             if len(rows) < limit and start < high:
-                rows += _walk(self._db.iter(options), start, high, limit - len(rows), False)
+                rows += _walk(self._db.iter(options), start, high, limit - len(rows), reverse=False)
             return rows
 
         return next_rows
@@ -489,7 +489,7 @@ class RocksEngine(RocksReader):
         found = self._timed(super().scan_values, low, high, limit)
         took_s = perf_counter() - began_s
         if took_s > SLOW_SCAN_S and self._tombstones.should_search(took_s):
-            self._find_gaps(low, high, limit, False)
+            self._find_gaps(low, high, limit, reverse=False)
         return found
 
     def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
@@ -512,7 +512,7 @@ class RocksEngine(RocksReader):
         options = ReadOptions()
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
         if reverse:  # a step below the first key would pass the tombstones of the table or index before
-            first = self._rows(low, high, 1, False)
+            first = self._rows(low, high, 1, reverse=False)
             if not first:
                 return
             low = first[0][0]
@@ -717,7 +717,7 @@ class RocksEngine(RocksReader):
                 self.prefetcher.close()
                 is_compacting = self._compacting.locked()
                 if is_compacting:
-                    self._db.cancel_all_background(False)  # flushes first, and makes the flush of `close` fail
+                    self._db.cancel_all_background(wait=False)  # flushes first, and makes the flush of `close` fail
                 try:
                     with self._compacting:
                         super().close()

@@ -96,12 +96,14 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     # Rows between two restart points are scanned linearly. Compared with RocksDB's default of 16, an interval of 4
     # makes a 1 KB get 0.3 µs faster and files 0.5% larger.
     blocks.set_block_restart_interval(4)
-    blocks.set_bloom_filter(10, False)
+    blocks.set_bloom_filter(10, block_based=False)
     options = _new_options()
     # Charge memtables to the block cache, which saves 30 MB with a million rows of 1 KB.
     max_bytes = settings.write_buffer_bytes * settings.memtables
-    options.set_write_buffer_manager(WriteBufferManager.new_write_buffer_manager_with_cache(max_bytes, False, cache))
-    options.create_if_missing(True)
+    options.set_write_buffer_manager(
+        WriteBufferManager.new_write_buffer_manager_with_cache(max_bytes, allow_stall=False, cache=cache)
+    )
+    options.create_if_missing(True)  # noqa: FBT003
     options.set_block_based_table_factory(blocks)
     options.set_compression_type(DBCompressionType.lz4())
     # Level 0 files are soon rewritten, and compressing them costs a third of a flush (1.2 µs per 1 KB row).
@@ -109,7 +111,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     if settings.compression == "zstd":
         options.set_bottommost_compression_type(DBCompressionType.zstd())
         # Compaction takes 1.06 s at level 1 and 1.65 s at the default 3, for equal size (300,000 rows of 1 KB).
-        options.set_bottommost_compression_options(-14, ZSTD_LEVEL, 0, 0, True)
+        options.set_bottommost_compression_options(-14, ZSTD_LEVEL, 0, 0, enable=True)
     options.set_write_buffer_size(settings.write_buffer_bytes)
     options.set_max_write_buffer_number(settings.memtables)
     # An insert first looks up the old row. This filter cuts the memtable search from 2.9 µs to 0.65 µs.

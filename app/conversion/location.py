@@ -60,12 +60,14 @@ def locate(settings: Settings, own_files: Collection[Path] = (), *, expects_dire
             data_dir = resolve_data_dir(directory)
             nearby = _nearby_directory(directory, data_dir)
             if nearby is None:
-                return Location(data_dir, True)
+                return Location(data_dir, has_data=True)
             unused = _unused(nearby, data_dir)
-            return Location(data_dir, True, () if _is_converted(nearby) else (unused.description,), unused)
+            return Location(
+                data_dir, has_data=True, warnings=() if _is_converted(nearby) else (unused.description,), unused=unused
+            )
         if is_rethinkdb_directory(directory):
             _check_alone(settings)
-            return Location(directory / CONVERTED_DIR, False)
+            return Location(directory / CONVERTED_DIR, has_data=False)
         _check_may_start_empty(settings, _normalized(directory), own_files)
         nearby = _nearby_directory(directory, directory)
     except OSError as error:
@@ -80,7 +82,7 @@ def locate(settings: Settings, own_files: Collection[Path] = (), *, expects_dire
             f"{directory.absolute()} has no data. RethinkDB's `serve` would refuse it, but this server initializes it. "
             "To refuse a directory whose disk may not be mounted, add --expect-data."
         )
-    return Location(directory, False, tuple(warnings), issue)
+    return Location(directory, has_data=False, warnings=tuple(warnings), unused=issue)
 
 
 @contextmanager
@@ -169,7 +171,7 @@ def _unused(nearby: Path, data_dir: Path) -> Issue:
         f"This server uses {own}, and not the RethinkDB data directory {nearby}. To serve that instead, stop it, then "
         f"{first}run `rewinddb serve {_flag(nearby)}`."
     )
-    return Issue("unused_rethinkdb_data", str(nearby), False, description, {"directory": str(nearby)})
+    return Issue.warning("unused_rethinkdb_data", str(nearby), description, {"directory": str(nearby)})
 
 
 def _normalized(path: Path) -> Path:

@@ -197,7 +197,10 @@ class Follower:
         history = self._history()
         reach = history.log.ranges.reach
         short = tuple(one.image for one in history.contents.images if reach(one.log_index) < position.log_index)
-        attempt = partial(self._try_restore, until, None, False, skipped=short)
+
+        def attempt(retry: RetryPolicy) -> bool:
+            return self._try_restore(until, None, is_purge=False, retry=retry, skipped=short)
+
         if not RetryPolicy().run(attempt, lambda reason: self._say(f"Warning: {reason}")):
             raise NoBaseImage(
                 f"The standby's storage is damaged ({self._rows.damage}), and no intact base backup in "

@@ -126,7 +126,7 @@ def expire_history(
 
 def check_retirable(predecessors: Predecessors, archive: ClusterArchive, progress: Progress) -> None:
     """Raises StillRequired unless an operator may delete backups of this predecessor."""
-    reason = _protections(predecessors, list_checked(predecessors.vault)[0], False)[archive.cluster_id]
+    reason = _protections(predecessors, list_checked(predecessors.vault)[0], is_scheduled=False)[archive.cluster_id]
     _check_deletable(predecessors, {archive: reason}, progress)
 
 
@@ -139,7 +139,7 @@ def purge_history(vault: WritableVault, image: str, cluster_ids: Collection[str]
     if predecessors is None:
         return deleted
     record_expired_index(vault, read_manifest(vault, image).log_index)
-    reasons = _protections(predecessors, list_checked(vault)[0], False)
+    reasons = _protections(predecessors, list_checked(vault)[0], is_scheduled=False)
     for missing in set(cluster_ids) - reasons.keys():
         raise VaultUnavailable(f"{predecessors.lineage.url} no longer lists the cluster {missing}.", "Purge again.")
     chosen = [one.archive for one in predecessors.inherited if one.archive.cluster_id in cluster_ids]

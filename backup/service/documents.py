@@ -280,8 +280,8 @@ def parse_vault(key: Any, row: Mapping[str, Any], since_index: int) -> VaultDocu
     vault = VaultDocument(
         id=key,
         **access.as_plain(),
-        required=fields.flag("required", True),
-        pause=fields.flag("pause", False),
+        required=fields.flag("required", default=True),
+        pause=fields.flag("pause", default=False),
         retention=_parse_retention(fields.any("retention")),
         since_index=since_index,
         noted_index=since_index,
@@ -304,10 +304,10 @@ def parse_backup(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int
         vaults=fields.names("vaults", "vault") or vault_names(catalog),
         name=fields.text("name") or default_backup_name(databases, tables, now_ms),
         max_bytes_per_s=fields.number("max_bytes_per_s", 0, 0, 1 << 40),
-        hold=fields.flag("hold", False),
-        full=fields.flag("full", False),
+        hold=fields.flag("hold", default=False),
+        full=fields.flag("full", default=False),
     )
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     check_key_and_name(BACKUPS.name, key, job.name)
     _check_selection(catalog, databases, tables)
@@ -332,11 +332,11 @@ def parse_task(key: Any, row: Mapping[str, Any], catalog: Catalog, now_ms: int, 
         vaults=vaults or vault_names(catalog),
         depth=fields.text("depth", "files", DEPTHS),
         part=_parse_part(fields.any("part")),
-        dry_run=fields.flag("dry_run", False),
+        dry_run=fields.flag("dry_run", default=False),
         to=fields.text("to"),
         images=fields.names("images", "image"),
     )
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     check_key_and_name(TASKS.name, key, job.name)
     _check_vault_names(catalog, [*vaults, *filter(None, [job.to])])
@@ -358,12 +358,12 @@ def parse_schedule(key: Any, row: Mapping[str, Any], catalog: Catalog | None, no
         cron=cron,
         timezone=fields.text("timezone", "UTC"),
         action=fields.text("action", "backup", ACTIONS),
-        enabled=fields.flag("enabled", True),
+        enabled=fields.flag("enabled", default=True),
         databases=fields.names("databases", "database"),
         tables=fields.names("tables", "table"),
         vaults=fields.names("vaults", "vault"),
         depth=fields.text("depth", "files", DEPTHS),
-        full=fields.flag("full", False),
+        full=fields.flag("full", default=False),
         parts=fields.number("parts", 1, 1, MAX_VERIFY_PARTS),
         to=fields.text("to"),
         last_due_ms=now_ms,

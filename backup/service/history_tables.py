@@ -153,7 +153,7 @@ def parse_history_key(key: Any) -> FindVersions:
         return FindVersions(table=table, key=key[2])
     fields = RowParser("history", key[3])
     limit = fields.number("limit", DEFAULT_VERSIONS, 1, MAX_VERSIONS)
-    is_local = fields.flag("local", False)
+    is_local = fields.flag("local", default=False)
     fields.end()
     return FindVersions(table=table, key=key[2], limit=limit, is_local=is_local)
 
@@ -223,10 +223,10 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         user=fields.text("user"),
         address=fields.text("address"),
         key=None if document is None else primary_key_bytes(document),
-        is_each=fields.flag("each", False),
-        largest=fields.flag("largest", False),
-        folds=fields.flag("fold", False),
-        only_drops=fields.flag("drops", False),
+        is_each=fields.flag("each", default=False),
+        largest=fields.flag("largest", default=False),
+        folds=fields.flag("fold", default=False),
+        only_drops=fields.flag("drops", default=False),
         limit=fields.number("limit", MAX_WRITES, 1, MAX_WRITES),
     )
     fields.end()

@@ -77,7 +77,7 @@ class BackupIssues:
             f"of that cluster are missing here, restore them: start all servers with empty data directories and "
             f"--bootstrap-vault {url}. Otherwise add another vault."
         )
-        issue = Issue("backup_vault_of_other_cluster", "", True, text, {"url": url, "cluster_id": owner})
+        issue = Issue.critical("backup_vault_of_other_cluster", "", text, {"url": url, "cluster_id": owner})
         self._foreign = (self._documents.now_ms() + FOREIGN_VAULT_ISSUE_MS, issue)
 
     def _foreign_vault_issues(self) -> list[Issue]:
@@ -92,31 +92,33 @@ class BackupIssues:
         info = {"vault": name, "url": vault.url, "gap": round(gap_s, 1), "error": status.error or None}
         if status.state in (UNAVAILABLE, REFUSED):
             text = f"The log cannot be archived to vault {name}: {status.error}"
-            yield Issue("backup_vault_unavailable", name, True, text, info)
+            yield Issue.critical("backup_vault_unavailable", name, text, info)
         elif vault.pause and self._inventory.is_missing(vault):
             text = f"The paused vault {name} is not at {vault.url}. Check that its volume is mounted."
-            yield Issue("backup_vault_unavailable", name, True, text, info)
+            yield Issue.critical("backup_vault_unavailable", name, text, info)
         else:
             yield from list(self._loss_issues(vault)) or self._promise_issues(vault)
             if gap_s > self._max_gap_s:
-                yield Issue("backup_gap", name, True, _describe_gap(status, gap_s), info)
+                yield Issue.critical("backup_gap", name, _describe_gap(status, gap_s), info)
             yield from self._member_issues(vault)
         if vault.place_problem:
-            yield Issue("backup_vault_unconfirmed", name, True, vault.place_problem, {"vault": name, "url": vault.url})
+            yield Issue.critical(
+                "backup_vault_unconfirmed", name, vault.place_problem, {"vault": name, "url": vault.url}
+            )
         if refusal := status.deletions.refusal:
             text = (
                 f"Vault {name} refuses deletions ({refusal}). The log is archived, but not compacted, so the vault "
                 "keeps growing and restores slow down. Allow deletions, and protect the vault with object versions."
             )
-            yield Issue("backup_vault_append_only", name, False, text, {"vault": name, "url": vault.url})
+            yield Issue.warning("backup_vault_append_only", name, text, {"vault": name, "url": vault.url})
         if status.warning:
-            yield Issue("backup_vault_exposed", name, False, status.warning, info)
+            yield Issue.warning("backup_vault_exposed", name, status.warning, info)
         if secret := find_secret({"url": vault.url, "options": vault.options}):
             text = (
                 f"`{secret}` of vault {name} looks like a secret, and is in the log and in backups. Replace the "
                 "credential, and put the new one into an `options_file` or the `environment`."
             )
-            yield Issue("backup_vault_secret", name, False, text, {"vault": name, "field": secret})
+            yield Issue.warning("backup_vault_secret", name, text, {"vault": name, "field": secret})
         yield from self._retention_issues(status, info)
 
     def _retention_issues(self, status: ArchiveStatus, info: Row) -> Iterator[Issue]:
@@ -128,16 +130,16 @@ class BackupIssues:
                 f"Vault {name} lacks the log entries {first} to {last}, which had to be released. Points in time "
                 "between them and the next base backup cannot be restored. Take a new backup."
             )
-            yield Issue("backup_vault_broken", name, True, text, {**info, "missing": [first, last]})
+            yield Issue.critical("backup_vault_broken", name, text, {**info, "missing": [first, last]})
         elif status.is_log_released:
             text = f"Vault {name} was too far behind, so the log it needs was released: it will need a new backup."
-            yield Issue("backup_log_limit", name, True, text, info)
+            yield Issue.critical("backup_log_limit", name, text, info)
         elif retained > limit * RETAINED_LOG_WARNING_RATIO:
             text = (
                 f"{format_size(retained)} of log are kept for vault {name}, which is behind. At "
                 f"{format_size(limit)} they are released, and it will need a new backup. Repair or remove the vault."
             )
-            yield Issue("backup_log_grows", name, True, text, {**info, "log_bytes": retained, "limit_bytes": limit})
+            yield Issue.critical("backup_log_grows", name, text, {**info, "log_bytes": retained, "limit_bytes": limit})
 
     def _member_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue for each member that could not use the vault if it became the leader."""
@@ -149,7 +151,7 @@ class BackupIssues:
                     "vault, such as s3:// or ssh://."
                 )
                 info = {"vault": vault.name, "url": vault.url, "server": server, "error": error}
-                yield Issue("backup_vault_not_shared", f"{vault.name} {server}", False, text, info)
+                yield Issue.warning("backup_vault_not_shared", f"{vault.name} {server}", text, info)
 
     def _loss_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault has lost its backups or part of its log."""
@@ -160,7 +162,7 @@ class BackupIssues:
                 f"Vault {name} has lost all its whole-server backups, so it cannot be restored. Take a new backup: "
                 "`rewinddb backup`."
             )
-            yield Issue("backup_lost", name, True, text, info)
+            yield Issue.critical("backup_lost", name, text, info)
         elif listing is not None and listing.ranges and not vault.missing:
             restorable = max(found.last_index for found in listing.ranges)
             if restorable < (listing.log.last_index or 0):
@@ -168,7 +170,7 @@ class BackupIssues:
                     f"Vault {name} has lost part of the log after entry {restorable}, so later points in time cannot "
                     "be restored from it. Take a new backup: `rewinddb backup`."
                 )
-                yield Issue("backup_lost", name, True, text, {**info, "restorable_index": restorable})
+                yield Issue.critical("backup_lost", name, text, {**info, "restorable_index": restorable})
 
     def _promise_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault restores the latest state, but not all that its policy and holds cover."""
@@ -194,18 +196,18 @@ class BackupIssues:
             inventory = self._inventory  # a vault that is missing or has lost its backups has its own issue
             if not any(inventory.is_missing(vault) or inventory.has_lost_all(vault) for vault in vaults):
                 text = "There are vaults, but none is known to hold a backup of the whole server."
-                yield Issue("backup_too_old", "all", False, text, {"age": None})
+                yield Issue.warning("backup_too_old", "all", text, {"age": None})
             return
         if age_s > self._max_age_s:
             text = f"The newest backup of the whole server is {format_duration(age_s)} old."
-            yield Issue("backup_too_old", "all", True, text, {"age": round(age_s)})
+            yield Issue.critical("backup_too_old", "all", text, {"age": round(age_s)})
         for vault in vaults:
             if self._awaits_first_backup(vault):
                 text = (
                     f"Vault {vault.name} holds no backup of the whole server that this cluster has taken. "
                     f"Take one: `rewinddb backup --vault {vault.name}`."
                 )
-                yield Issue("backup_too_old", f"vault {vault.name}", False, text, {"age": None, "vault": vault.name})
+                yield Issue.warning("backup_too_old", f"vault {vault.name}", text, {"age": None, "vault": vault.name})
 
     def _awaits_first_backup(self, vault: VaultDocument) -> bool:
         inventory = self._inventory
@@ -220,20 +222,20 @@ class BackupIssues:
                 seen.add(kind)
                 text = f"The last {kind} of backups failed: {task.error}"
                 if kind == "verify":
-                    yield Issue("backup_verify_failed", kind, True, text, about)
+                    yield Issue.critical("backup_verify_failed", kind, text, about)
                 else:
-                    yield Issue("backup_drill_failed", kind, True, text, about)
+                    yield Issue.critical("backup_drill_failed", kind, text, about)
             elif kind == "expire" and vault.retention:
                 text = f"Retention failed, so vault {vault.name} keeps growing: {task.error}"
-                yield Issue("backup_retention_failed", vault.name, False, text, {**about, "vault": vault.name})
+                yield Issue.warning("backup_retention_failed", vault.name, text, {**about, "vault": vault.name})
             elif kind in UNATTENDED_TASKS and self._is_scheduled(task):
                 text = f"The last {kind} of schedule {task.schedule} failed: {task.error}"
                 info = {**about, "vault": vault.name, "schedule": task.schedule}
-                yield Issue("backup_task_failed", f"{task.schedule} {vault.name}", False, text, info)
+                yield Issue.warning("backup_task_failed", f"{task.schedule} {vault.name}", text, info)
         backup = last_finished(self._documents.all(BACKUPS).values(), now_ms)
         if backup is not None and backup.state == FAILED:
             info = {"backup": backup.id, "name": backup.name, "error": backup.error}
-            yield Issue("backup_failed", "backup", True, f"The last backup failed: {backup.error}", info)
+            yield Issue.critical("backup_failed", "backup", f"The last backup failed: {backup.error}", info)
 
     def _failed_tasks(self) -> Iterator[tuple[VaultDocument, TaskJob]]:
         """Yields the last task of each kind at each vault's current location, if it failed there."""

@@ -80,11 +80,11 @@ def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int)
     late_ms = desired_ms + TOLERANCE_MS
     if window.since_ms is None or window.since_ms > late_ms:
         info = {"since": _time(window.since_ms)}
-        yield Issue("past_short", EVERYTHING, False, f"{describe_window(window, now_ms)} {advice}", info)
+        yield Issue.warning("past_short", EVERYTHING, f"{describe_window(window, now_ms)} {advice}", info)
     for name, since_ms in window.less.items():
         if since_ms is None or since_ms > late_ms:
             text = f"{_describe_table_window(name, since_ms, now_ms)} {advice}"
-            yield Issue("past_short", name, False, text, {"table": name, "since": _time(since_ms)})
+            yield Issue.warning("past_short", name, text, {"table": name, "since": _time(since_ms)})
 
 
 def restorable_table(

@@ -85,7 +85,7 @@ class BackupScheduler:
             except BadSetting as error:
                 text = f"Schedule {schedule.name} has no next run on the leader. {error}"
                 info = {"schedule": schedule.name, "error": error.message}
-                yield Issue("backup_schedule_stopped", schedule.name, True, text, info)
+                yield Issue.critical("backup_schedule_stopped", schedule.name, text, info)
 
     def _first_due(self, catalog: Catalog) -> ScheduleDocument | None:
         """Returns a schedule that is due, or whose last run must be reset."""

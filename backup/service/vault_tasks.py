@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 import secrets
-import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
@@ -60,6 +59,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
 from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
@@ -225,13 +225,13 @@ class VaultTaskRunner:
             result: TaskResult = await self.wait_for(worker)
         finally:
             job.on_cancel = None
-            await self._context.in_thread(shutil.rmtree, scratch, True)
+            await self._context.in_thread(remove_tree, scratch)
         if isinstance(result, DeletionReport):
             result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
             if not result.dry_run:
                 await self._mark_expired(vault, result.images)
         if isinstance(result, HoldReport):
-            result = result if result.held else HoldReport(list(dict.fromkeys([*result.images, *lost])), False)
+            result = result if result.held else HoldReport(list(dict.fromkeys([*result.images, *lost])), held=False)
             await self._record_holds(vault, dict.fromkeys(result.images, result.held))
         if target is not None:
             await job.wait_for(self.refresh_listing(target), keeps_running=True)

@@ -20,7 +20,9 @@ class BucketStore(FsspecStore, ABC):
     """Paths are "bucket/key". A listing takes one request for each page."""
 
     def __init__(self, fs: Any, max_deletes: int = 1) -> None:
-        super().__init__(fs, True, StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=max_deletes))
+        super().__init__(
+            fs, is_atomic=True, traits=StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=max_deletes)
+        )
 
     def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
         bucket, _, prefix = f"{directory}/".partition("/")

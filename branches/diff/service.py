@@ -12,7 +12,6 @@ Invariant: keys and values are shown only if both sides descend from the same ma
 from __future__ import annotations
 
 import secrets
-import shutil
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
@@ -29,6 +28,7 @@ from rewinddb.branches.provenance import SERVER, Provenance, read_provenance
 from rewinddb.branches.request import BRANCHES
 from rewinddb.branches.service import BranchService
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.env import Env
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerLauncher
@@ -93,7 +93,7 @@ class _Comparison:
                 return await self._since_creation(name, samples)
             return await self._between(name, other, samples)
         finally:
-            await deferToThread(shutil.rmtree, self._scratch, True)
+            await deferToThread(remove_tree, self._scratch)
             self._check_unchanged()
 
     async def _since_creation(self, name: str, samples: int) -> BranchDiff:

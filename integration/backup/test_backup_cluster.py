@@ -170,7 +170,7 @@ def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, t
         SYSTEM.table("restores").insert(
             {"id": "two", "to": "latest", "table": "test.t", "as": {"test.t": "test.other"}}
         ).run(conn)
-        wait_until(lambda: (SYSTEM.table("restores").get("two")["rows"] > 0).default(False).run(conn))
+        wait_until(lambda: (SYSTEM.table("restores").get("two")["rows"] > 0).default(False).run(conn))  # noqa: FBT003
         assert half_done(conn)
         leader.kill()
     conn = cluster.leader().connect()

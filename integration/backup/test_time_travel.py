@@ -281,7 +281,7 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
         return [name for name in r.db_list().run(conn) if name.startswith("restoring_")]
 
     def has_written(asked_id):
-        return (restores.get(asked_id)["rows"] > 0).default(False).run(conn) and begins_to_write()
+        return (restores.get(asked_id)["rows"] > 0).default(False).run(conn) and begins_to_write()  # noqa: FBT003
 
     with stuck(tmp_path / "vault"):
         restores.insert(request).run(conn)

@@ -37,7 +37,7 @@ def ask_every_query(member, table):
         "changefeed": (table.changes(include_states=True), {}),
         "write that changes nothing": (absent.delete(), {}),
         "soft write that changes nothing": (absent.update({"v": None}), {"durability": "soft"}),
-        "write to a range": (table.filter(False).delete(), {}),
+        "write to a range": (table.filter(False).delete(), {}),  # noqa: FBT003
         "sync": (table.sync(), {}),
         "table_list": (r.table_list(), {}),
         "index_list": (table.index_list(), {}),

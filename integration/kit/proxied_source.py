@@ -73,7 +73,7 @@ class SlowLink:
             held = threading.Lock()  # so that no response passes while `on_request` runs
             responses = threading.Thread(target=self._forward, args=(server, client, held, False), daemon=True)
             responses.start()
-            self._forward(client, server, held, True)
+            self._forward(client, server, held, is_request=True)
             responses.join()
 
     def _forward(self, source, sink, held, is_request):

@@ -27,7 +27,7 @@ pytestmark = [
 ]
 
 DATABASES = ("test", "other")
-ARE_TABLES_READY = ~r.db("rethinkdb").table("table_status")["status"]["all_replicas_ready"].contains(False)
+ARE_TABLES_READY = ~r.db("rethinkdb").table("table_status")["status"]["all_replicas_ready"].contains(False)  # noqa: FBT003
 
 
 def random_change(db, conn, rng, dropped):

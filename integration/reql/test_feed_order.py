@@ -95,9 +95,9 @@ def check_order(same, other, feed, durability):
             while WRITE not in tokens:
                 tokens += tokens_received(same)
             assert tokens == [FEED, WRITE]
-            other.socket.setblocking(False)
+            other.socket.setblocking(False)  # noqa: FBT003
             assert tokens_received(other) == [FEED]
-            other.socket.setblocking(True)
+            other.socket.setblocking(True)  # noqa: FBT003
     finally:
         same.close()
         other.close()

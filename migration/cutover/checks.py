@@ -48,6 +48,14 @@ class Problem(NamedTuple):
     is_transient: bool = False
     key: str = ""
 
+    @classmethod
+    def fatal(cls, message: str, remedy: str, *, is_transient: bool = False, key: str = "") -> Problem:
+        return cls(is_fatal=True, message=message, remedy=remedy, is_transient=is_transient, key=key)
+
+    @classmethod
+    def warning(cls, message: str, remedy: str, *, is_transient: bool = False, key: str = "") -> Problem:
+        return cls(is_fatal=False, message=message, remedy=remedy, is_transient=is_transient, key=key)
+
     @property
     def identity(self) -> str:
         """Equal for a problem that is found again."""
@@ -57,8 +65,7 @@ class Problem(NamedTuple):
         return ProblemRow(fatal=self.is_fatal, message=self.message, remedy=self.remedy)
 
 
-NO_PROXY: Final = Problem(
-    False,
+NO_PROXY: Final = Problem.warning(
     "This cluster is not a proxy for the source, so no clients will be switched over.",
     "Set `driver.upstream.servers` and point the clients here first; otherwise their writes will fail.",
 )
@@ -72,17 +79,15 @@ def blocking_message(problems: Iterable[Problem], are_accepted: bool) -> str:
 def replication_problems(source: SourceStatus, now_s: float) -> Iterator[Problem]:
     lagging = [table.table for table in source.tables if table.state != IN_SYNC]
     if lagging or not source.tables:
-        yield Problem(
-            True,
+        yield Problem.fatal(
             f"These tables are not in sync: {format_names(lagging)}." if lagging else "No table is in sync.",
             "Wait until `rewinddb replicate --status` shows every table in sync; it also shows their errors.",
         )
     for table in source.tables:
         if table.state == IN_SYNC and table.error:
-            yield Problem(True, f"{table.table} differs from the source: {table.error}", "Change it there.")
+            yield Problem.fatal(f"{table.table} differs from the source: {table.error}", "Change it there.")
     if source.users_error:
-        yield Problem(
-            True,
+        yield Problem.fatal(
             f"Users and permissions are not replicated: {source.users_error}",
             "Allow the user in the source's URL to read `users` and `permissions` there.",
         )
@@ -92,8 +97,7 @@ def replication_problems(source: SourceStatus, now_s: float) -> Iterator[Problem
         if (last := table.compared) is None or last.different or now_s - last.time.epoch_time >= DAY_S
     ]
     if unverified:
-        yield Problem(
-            True,
+        yield Problem.fatal(
             f"These tables have not passed a comparison with the source in the last day: {format_names(unverified)}.",
             "`rewinddb replicate --compare` compares all rows without blocking either side.",
         )
@@ -110,15 +114,13 @@ def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
         f"{one} on {scope or 'everything'}" for scope in scopes for one in LOCAL if not is_granted(grants, one, scope)
     ]
     if lacking:
-        yield Problem(
-            True,
+        yield Problem.fatal(
             f"The replication user {user} lacks permissions at the source: {format_names(lacking)}.",
             "Replicate as `admin`, or `grant` them: the write block and reverse replication need them.",
         )
     unwritable = [name for name in WRITTEN_SYSTEM_TABLES if not is_granted(grants, "write", f"{SYSTEM_DB}.{name}")]
     if unwritable:
-        yield Problem(
-            False,
+        yield Problem.warning(
             f"The replication user {user} may not write to these system tables of the source: "
             f"{format_names(unwritable)}. A rename there will copy the whole table, and changes of users, permissions "
             "and table settings will not be replicated back.",
@@ -128,21 +130,18 @@ def permission_problems(source: Inventory, url: str) -> Iterator[Problem]:
 
 def source_problems(survey: SurveyResult) -> Iterator[Problem]:
     if not survey.can_block_writes:
-        yield Problem(
-            False,
+        yield Problem.warning(
             f"The source ({survey.version}) has no write hooks, so it cannot be made to refuse writes.",
             "Make sure that only RewindDB can reach it.",
         )
     if survey.clients:
         clients = [f"{client.address} ({client.user})" for client in survey.clients]
-        yield Problem(
-            False,
+        yield Problem.warning(
             f"Clients are connected to the source directly: {format_names(clients)}.",
             "Point them to RewindDB's port first; otherwise their writes will fail with an error that names it.",
         )
     elif survey.connections:
-        yield Problem(
-            False,
+        yield Problem.warning(
             f"{survey.connections} connections to the source are idle and do not come from this server.",
             "They may belong to other members, or to clients whose writes will fail.",
         )
@@ -152,25 +151,25 @@ def user_problems(catalog: Catalog) -> Iterator[Problem]:
     """Reports the users whom the source cannot authenticate on this server's behalf."""
     if names := [name for name in delegated_users(catalog) if "," in name or "=" in name]:
         message = f"Users whose names have a comma or an equals sign need a password here: {format_names(names)}."
-        yield Problem(True, message, SET_PASSWORD)
+        yield Problem.fatal(message, SET_PASSWORD)
 
 
 def backup_problems(backups: BackupSummary) -> Iterator[Problem]:
     if not backups.vaults:
-        yield Problem(True, "There is no vault, so there are no backups.", "`rewinddb vault add NAME URL` adds one.")
+        yield Problem.fatal("There is no vault, so there are no backups.", "`rewinddb vault add NAME URL` adds one.")
         return
     for issue in backups.issues:
         if issue.is_critical:
-            yield Problem(True, issue.description, "`rewinddb status` shows all issues.")
+            yield Problem.fatal(issue.description, "`rewinddb status` shows all issues.")
     if backups.age_s is None or backups.age_s > DAY_S:
-        yield Problem(True, "There is no backup from the last day.", "`rewinddb backup` takes one.")
+        yield Problem.fatal("There is no backup from the last day.", "`rewinddb backup` takes one.")
 
 
 def member_problems(name: str, features: Collection[str], is_silent: bool) -> Iterator[Problem]:
     if is_silent:
-        yield Problem(True, f"Server {name} does not respond.", "Start it, or remove it from the cluster.")
+        yield Problem.fatal(f"Server {name} does not respond.", "Start it, or remove it from the cluster.")
     elif members.CUT_OVERS not in features:
-        yield Problem(True, f"Server {name} runs a version that does not support cutovers.", "Upgrade it.")
+        yield Problem.fatal(f"Server {name} runs a version that does not support cutovers.", "Upgrade it.")
 
 
 def format_names(names: Collection[str]) -> str:

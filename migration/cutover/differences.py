@@ -55,7 +55,7 @@ def compare(
     found = [*_databases(owner, successor, direction)]
     for name in owner.orphans:
         message = f"Table {name} is not replicated: its database was dropped, so no query can read it."
-        found.append(Problem(False, message, "To keep it, set its `db` in rethinkdb.table_config at the source."))
+        found.append(Problem.warning(message, "To keep it, set its `db` in rethinkdb.table_config at the source."))
     for name in sorted({*owner.tables, *successor.tables}):
         found += _table(name, owner.tables.get(name), successor.tables.get(name), direction, row_slack or {})
     shared = [
@@ -74,7 +74,7 @@ def _databases(owner: Inventory, successor: Inventory, direction: Direction) -> 
             message = f"Database {name} exists only {direction.owner}."
             yield Problem(direction is CUTOVER, message, direction.schema_remedy)
     for name in sorted(successor.databases.keys() - owner.databases.keys() - {DEFAULT_DATABASE}):
-        yield Problem(False, f"Database {name} exists only {direction.successor}.", "Clients will see it; or drop it.")
+        yield Problem.warning(f"Database {name} exists only {direction.successor}.", "Clients will see it; or drop it.")
 
 
 def _table(
@@ -84,46 +84,46 @@ def _table(
         yield _unpaired_table(name, old, new, direction)
     elif error := old.error or new.error:
         message = f"Table {name} is unavailable at the source: {error}"
-        yield Problem(True, message, "Start the servers that have it.", is_transient=True)
+        yield Problem.fatal(message, "Start the servers that have it.", is_transient=True)
     elif old.id != new.id:
         message = f"Table {name} here is not a replica of the table of that name at the source."
-        yield Problem(True, message, "Rename or drop one of them.")
+        yield Problem.fatal(message, "Rename or drop one of them.")
     elif old.primary_key != new.primary_key:
         message = f"The primary key of {name} is {_both(old.primary_key, new.primary_key, direction)}."
-        yield Problem(True, message, "Drop the table that is wrong.")
+        yield Problem.fatal(message, "Drop the table that is wrong.")
     else:
         yield from _indexes(name, old, new, direction)
         if not _is_same_hook(old.write_hook, new.write_hook):
-            yield Problem(True, f"The write hook of {name} differs between both sides.", direction.schema_remedy)
+            yield Problem.fatal(f"The write hook of {name} differs between both sides.", direction.schema_remedy)
         yield from _replica_settings(name, old, new, direction)
         yield from _rows(name, old.rows, new.rows, direction, row_slack.get(name, 0))
 
 
 def _unpaired_table(name: str, old: TableEntry | None, new: TableEntry | None, direction: Direction) -> Problem:
     if old is not None and old.id:
-        return Problem(True, f"Table {name} exists only {direction.owner}.", direction.schema_remedy)
+        return Problem.fatal(f"Table {name} exists only {direction.owner}.", direction.schema_remedy)
     if old is not None:
         message = f"Table {name} exists only here and is not replicated, so clients will not see it."
-        return Problem(False, message, "Restore it in place here, which writes it to the source.")
+        return Problem.warning(message, "Restore it in place here, which writes it to the source.")
     if direction is CUTOVER and new is not None and new.id:
         message = f"The source does not list {name} any more."
-        return Problem(True, message, "If it was dropped there, its replica is dropped within a minute.")
-    return Problem(False, f"Table {name} exists only {direction.successor}.", "Clients will see it; or drop it.")
+        return Problem.fatal(message, "If it was dropped there, its replica is dropped within a minute.")
+    return Problem.warning(f"Table {name} exists only {direction.successor}.", "Clients will see it; or drop it.")
 
 
 def _indexes(table: str, old: TableEntry, new: TableEntry, direction: Direction) -> Iterator[Problem]:
     for name in sorted({*old.indexes, *new.indexes}):
         before, after, label = old.indexes.get(name), new.indexes.get(name), f"Index `{name}` of {table}"
         if after is None:
-            yield Problem(True, f"{label} exists only {direction.owner}.", direction.schema_remedy)
+            yield Problem.fatal(f"{label} exists only {direction.owner}.", direction.schema_remedy)
         elif before is None:
             message = f"{label} exists only {direction.successor}."
             yield Problem(direction is CUTOVER, message, direction.schema_remedy)
         elif not is_same_index(binary_datum(before.function), binary_datum(after.function)):
-            yield Problem(True, f"{label} has different definitions on both sides.", direction.schema_remedy)
+            yield Problem.fatal(f"{label} has different definitions on both sides.", direction.schema_remedy)
         elif before.is_ready and not after.is_ready:
             message = f"{label} is still being built {direction.successor}."
-            yield Problem(True, message, "Try again when it is ready.", is_transient=True)
+            yield Problem.fatal(message, "Try again when it is ready.", is_transient=True)
 
 
 def _is_same_hook(one: str | None, other: str | None) -> bool:
@@ -141,21 +141,21 @@ def _replica_settings(name: str, old: TableEntry, new: TableEntry, direction: Di
         before, after = old.settings[setting], new.settings[setting]
         if before != after:
             message = f"`{setting}` of {name} is {_both(before, after, direction)}."
-            yield Problem(False, message, direction.schema_remedy)
+            yield Problem.warning(message, direction.schema_remedy)
     if direction is CUTOVER:
         if new.replicas < old.replicas:
             message = f"The number of replicas of {name} is {_both(old.replicas, new.replicas, direction)}."
-            yield Problem(False, message, "`rewinddb member invite` adds servers to this cluster.")
+            yield Problem.warning(message, "`rewinddb member invite` adds servers to this cluster.")
         return
     if new.replicas < old.replicas or new.shards < old.shards:
         message = (
             f"Table {name} has {new.shards} shards and {new.replicas} replicas at the source, "
             f"instead of {old.shards} and {old.replicas}."
         )
-        yield Problem(False, message, "Reconfigure it there.")
+        yield Problem.warning(message, "Reconfigure it there.")
     if not new.are_replicas_ready:
         message = f"Not all replicas of {name} are ready at the source."
-        yield Problem(False, message, "Start the servers that have them, or wait.", is_transient=True)
+        yield Problem.warning(message, "Start the servers that have them, or wait.", is_transient=True)
 
 
 def _rows(name: str, old: int | None, new: int | None, direction: Direction, slack: int) -> Iterator[Problem]:
@@ -164,9 +164,9 @@ def _rows(name: str, old: int | None, new: int | None, direction: Direction, sla
     message = f"The number of rows of {name} is {_both(old, new, direction)}."
     if direction is ROLLBACK and new > old:
         remedy = "Somebody has written to the source directly; clients will see those rows."
-        yield Problem(False, message, remedy, key=f"{new - old} more rows in {name}")
+        yield Problem.warning(message, remedy, key=f"{new - old} more rows in {name}")
     else:
-        yield Problem(True, message, direction.rows_remedy, key=ROW_COUNT)
+        yield Problem.fatal(message, direction.rows_remedy, key=ROW_COUNT)
 
 
 def _user(
@@ -174,19 +174,19 @@ def _user(
 ) -> Iterator[Problem]:
     if old is None:
         message = f"User {name} exists only {direction.successor}, and will be able to log in."
-        yield Problem(False, message, f"Delete the user {direction.successor}.")
+        yield Problem.warning(message, f"Delete the user {direction.successor}.")
         return
     if new is None:
         message = f"User {name} exists only {direction.owner}, and will not be able to log in."
-        yield Problem(False, message, f"Create the user {direction.successor}.")
+        yield Problem.warning(message, f"Create the user {direction.successor}.")
         return
     if old.has_password and not new.has_password:
         message = f"User {name} has a password {direction.owner} and none {direction.successor}."
         remedy = "Set it in this server's console." if direction is CUTOVER else "Set it directly at the source."
-        yield Problem(True, message, remedy)
+        yield Problem.fatal(message, remedy)
     elif not old.is_password_shared or not new.is_password_shared:
         message = f"User {name} has a password here that the source is not known to have."
-        yield Problem(False, message, f"Set the password that clients use {direction.successor} too.")
+        yield Problem.warning(message, f"Set the password that clients use {direction.successor} too.")
     if name != ADMIN and old.grants != new.grants:
         yield from _grants(name, old, new, direction, scopes)
 
@@ -202,7 +202,7 @@ def _grants(name: str, old: UserEntry, new: UserEntry, direction: Direction, sco
         if permissions:
             message = f"User {name} would {'gain' if is_gained else 'lose'} permissions: {format_names(permissions)}."
             remedy = f"Change them {direction.successor} with `grant`."
-            yield Problem(False, message, remedy, key=f"{message} {permissions}")
+            yield Problem.warning(message, remedy, key=f"{message} {permissions}")
 
 
 def _both(old: Any, new: Any, direction: Direction) -> str:

@@ -72,10 +72,12 @@ class Rollback(OwnerChange):
     def check(self) -> list[Problem]:
         reverse = self._reverse
         require_owned(self._context.data.catalog)
-        found = [Problem(False, f"The source refused a change. {why}", "It is lost there.") for why in reverse.problems]
+        found = [
+            Problem.warning(f"The source refused a change. {why}", "It is lost there.") for why in reverse.problems
+        ]
         if reverse.behind > MAX_LAG_ENTRIES:
             message = f"Reverse replication is {reverse.behind} log entries behind."
-            return [*found, Problem(True, message, reverse.error or "Try again in a moment.")]
+            return [*found, Problem.fatal(message, reverse.error or "Try again in a moment.")]
         try:
             self._deadline().result(reverse.run(Connect()))
             found += self._settled_differences()
@@ -83,7 +85,7 @@ class Rollback(OwnerChange):
                 self._catch_up()
         except RewindError as error:
             message = f"Changes cannot be replicated to the source: {error}"
-            found.append(Problem(True, message, "They are retried until the source accepts them."))
+            found.append(Problem.fatal(message, "They are retried until the source accepts them."))
         return found
 
     def _catch_up(self) -> None:
@@ -126,12 +128,12 @@ class Rollback(OwnerChange):
                 user.has_password = source.users[name].has_password  # the source authenticates this user
         found = compare(local.inventory, source, ROLLBACK)
         if local.is_restoring:
-            found.append(Problem(True, "A restore is running.", "Wait until it has finished.", is_transient=True))
+            found.append(Problem.fatal("A restore is running.", "Wait until it has finished.", is_transient=True))
         exposed = self._blocked_at_count - self._always_blocked()
         for name, table in source.tables.items():
             if table.id in exposed and table.rows is None:
                 message = f"Table {name} lost its write block after its rows were counted, and may have direct writes."
-                found.append(Problem(True, message, "Run the rollback again, which counts them again."))
+                found.append(Problem.fatal(message, "Run the rollback again, which counts them again."))
         return found
 
     def _transfer(self, pause: Deadline) -> None:
@@ -240,12 +242,11 @@ def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Ite
     require_owned(catalog)
     users = USERS.all(catalog)
     if lacking := [name for name in delegated_users(catalog) if users[name].copied_salt != users[name].salt]:
-        yield Problem(
-            False, f"These users still log in with the source's password: {format_names(lacking)}.", SET_PASSWORD
+        yield Problem.warning(
+            f"These users still log in with the source's password: {format_names(lacking)}.", SET_PASSWORD
         )
     if reverse.unfenced:
-        yield Problem(
-            False,
+        yield Problem.warning(
             f"The source briefly accepted direct writes, which are missing here: {format_names(reverse.unfenced)}.",
             "`rewinddb rollback --dry-run` compares the row counts.",
         )

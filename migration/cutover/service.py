@@ -129,11 +129,11 @@ class CutoverService:
             requested=Timestamp.at(self._documents.now_ms()),
             requested_by=change.env.user,
             action=action,
-            dry_run=fields.flag("dry_run", False),
-            accept=fields.flag("accept", False),
+            dry_run=fields.flag("dry_run", default=False),
+            accept=fields.flag("accept", default=False),
             max_pause_ms=fields.number("max_pause_ms", MAX_PAUSE_MS, 1, MAX_PAUSE_MS),
         )
-        waits = fields.flag("wait", False)
+        waits = fields.flag("wait", default=False)
         fields.end()
         return job, waits
 

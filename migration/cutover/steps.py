@@ -212,12 +212,14 @@ class OwnerChange(ABC):
         """Waits a bounded time for transient differences to pass. Then compares, counting the rows of every table."""
         job, until_s = self._job, self._context.seconds() + SETTLE_TIMEOUT_S
         while not job.row.dry_run and self._context.seconds() < until_s:
-            blocking = [problem for problem in self._compare_now(False) if problem.is_fatal or not job.row.accept]
+            blocking = [
+                problem for problem in self._compare_now(counts_rows=False) if problem.is_fatal or not job.row.accept
+            ]
             if not blocking or not all(problem.is_transient for problem in blocking):
                 break
             job.row = replace(job.row, problems=[problem.as_row() for problem in blocking])
             self._context.fibers.sleep(RECHECK_S)
-        return self._compare_now(True)
+        return self._compare_now(counts_rows=True)
 
     def _plan_recount(self, tolerances: Mapping[str, int]) -> None:
         """After a full count, excludes the largest tables from the count during the pause, and reports them.
@@ -243,7 +245,9 @@ class OwnerChange(ABC):
         if new:
             row = self._job.row
             self._job.row = replace(row, problems=[*row.problems, *(problem.as_row() for problem in new)])
-            raise RewindError(f"The two sides have changed since they were checked. {blocking_message(new, False)}")
+            raise RewindError(
+                f"The two sides have changed since they were checked. {blocking_message(new, are_accepted=False)}"
+            )
 
     def _commit(
         self, pause: Deadline, holding: Ownership, decide: Callable[[Catalog], tuple[Ownership, list[Effect]]]

@@ -75,7 +75,9 @@ def choose_sources(
         voters = frozenset(chain.from_iterable(one.contract.voters if one.contract else ()))
         if not holders:
             if one.branch != NO_BRANCH:  # otherwise it has never had a primary replica, and so no rows
-                sources.problems.append(RangeProblem(one.keys, "no directory has a readable copy", voters, True))
+                sources.problems.append(
+                    RangeProblem(one.keys, "no directory has a readable copy", voters, is_missing=True)
+                )
             continue
         best, version = max(holders, key=lambda holder: (*_rank(holder[1], one.branch), holder[0].path not in avoided))
         ranges = sources.ranges.setdefault(best.path, [])

@@ -178,7 +178,7 @@ def parse_leaf(data: bytes, low: bytes = START, high: bytes = END) -> Leaf:
     end = len(data)
     count, _, first, boundary = struct.unpack_from("<4H", data, 4) if end >= 12 else (0, 0, 0, 0)
     if not 12 + 2 * count <= first <= end:
-        return Leaf(data, low, high, {}, False)
+        return Leaf(data, low, high, {}, is_intact=False)
     values: dict[bytes, int] = {}
     bad_offsets, previous = [], low
     for at in struct.unpack_from(f"<{count}H", data, 12):
@@ -196,7 +196,7 @@ def parse_leaf(data: bytes, low: bytes = START, high: bytes = END) -> Leaf:
             values[key], previous = value_at, key
     sectors = [at for at in _SECTOR_STARTS if at > first and data.startswith(_ZERO_SECTOR, at)]
     if not bad_offsets and not sectors:
-        return Leaf(data, low, high, values, True)
+        return Leaf(data, low, high, values, is_intact=True)
     sectors += [start for start in _SECTOR_STARTS if any(start <= at < start + SECTOR_BYTES for at in bad_offsets)]
     # A value that ends in a destroyed sector can still be well-formed.
     safe = {key: at for key, at in values.items() if not any(at < one <= _last_byte(data, at) for one in sectors)}

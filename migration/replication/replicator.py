@@ -325,7 +325,15 @@ class Replicator:
     ) -> None:
         if isinstance(event, messages.RangeEnd):
             for request in merge.on_range_end(event.rows, event.last):
-                self._send(messages.Read(event.table, table.feed, False, request, table.name in self._loaded))
+                self._send(
+                    messages.Read(
+                        event.table,
+                        table.feed,
+                        is_comparison=False,
+                        request=request,
+                        full_speed=table.name in self._loaded,
+                    )
+                )
         elif isinstance(event, messages.ReadItems):
             self._writer.write(table_id, merge.on_rows(unpack_read_items(event.data)))
         elif isinstance(event, messages.RowBlock):
@@ -372,7 +380,7 @@ class Replicator:
             return
         for _, _, key, table, merge in sorted(scanning, key=lambda item: item[:3]):
             while in_flight < MAX_READS_IN_FLIGHT and (request := merge.next_request()) is not None:
-                self._send(messages.Read(key, table.feed, False, request))
+                self._send(messages.Read(key, table.feed, is_comparison=False, request=request))
                 in_flight += 1
 
     # -- comparisons, which run while no table is being scanned
@@ -402,7 +410,7 @@ class Replicator:
             return
         for key, table, comparison in comparing:
             if (request := comparison.next_request()) is not None:
-                self._send(messages.Read(key, table.feed, True, request))
+                self._send(messages.Read(key, table.feed, is_comparison=True, request=request))
                 return
 
     def _on_comparison_read(self, event: messages.ReadEvent, table: ReplicatedTable, merge: TableMerge) -> None:
@@ -413,7 +421,11 @@ class Replicator:
                 table.comparison = None
             return
         if isinstance(event, messages.RangeEnd):
-            self._send(messages.Read(event.table, table.feed, True, comparison.on_range_end(event.rows, event.last)))
+            self._send(
+                messages.Read(
+                    event.table, table.feed, is_comparison=True, request=comparison.on_range_end(event.rows, event.last)
+                )
+            )
         elif isinstance(event, messages.ReadItems):
             comparison.on_rows(unpack_read_items(event.data))
         else:

@@ -95,9 +95,9 @@ def _parse_source(key: object, row: Row, now_ms: int) -> SourceDocument:
         tls_ca_file=fields.text("tls_ca_file", ""),
         only=fields.names("only", "table"),
         max_bytes_per_second=fields.number("max_bytes_per_second", 0, 0, 1 << 40),
-        full_speed=fields.flag("full_speed", False),
+        full_speed=fields.flag("full_speed", default=False),
         compare=checked(lambda: comparison_request(compare, now_ms)),
-        replace=fields.flag("replace", False),
+        replace=fields.flag("replace", default=False),
     )
     fields.end()
     checked(lambda: parse_address(url))

@@ -91,25 +91,25 @@ def replication_issues(statuses: Iterable[SourceStatus]) -> Iterator[Issue]:
         key, url = status.source.id, status.source.url
         if status.state == FAILING:
             text = f"Replication from {url} is failing: {status.error}"
-            yield Issue("source_unavailable", key, True, text, {"url": url, "error": status.error})
+            yield Issue.critical("source_unavailable", key, text, {"url": url, "error": status.error})
         if isinstance(reverse := status.replaced, ReverseStatus):
             if error := status.error or " ".join(reverse.problems):
                 text = f"Changes are not replicated to {url}, so a rollback is not possible without loss: {error}"
-                yield Issue("source_behind", key, True, text, {"url": url, "error": error})
+                yield Issue.critical("source_behind", key, text, {"url": url, "error": error})
             if reverse.unfenced:
                 text = (
                     f"Tables of {url} briefly lost their write block, for example through a `reconfigure`. Direct "
                     f"writes in that period are missing here: {', '.join(reverse.unfenced[:MAX_TABLE_ISSUES])}"
                 )
-                yield Issue("source_unfenced", key, False, text, {"url": url, "tables": reverse.unfenced})
+                yield Issue.warning("source_unfenced", key, text, {"url": url, "tables": reverse.unfenced})
         if status.users_error:
             text = f"The users and permissions of {url} are not replicated: {status.users_error}"
-            yield Issue("source_users", key, False, text, {"url": url, "error": status.users_error})
+            yield Issue.warning("source_users", key, text, {"url": url, "error": status.users_error})
         failing = [table for table in status.tables if table.error]
         for table in failing[:MAX_TABLE_ISSUES]:
             text = f"Table {table.table} of {url} is {table.state}: {table.error}"
             info = {"url": url, "table": table.table, "error": table.error}
-            yield Issue("source_table", f"{key} {table.table}", False, text, info)
+            yield Issue.warning("source_table", f"{key} {table.table}", text, info)
         if len(failing) > MAX_TABLE_ISSUES:
             text = f"{len(failing) - MAX_TABLE_ISSUES} more tables of {url} have errors; `sources` shows them all."
-            yield Issue("source_tables", key, False, text, {"url": url, "tables": len(failing)})
+            yield Issue.warning("source_tables", key, text, {"url": url, "tables": len(failing)})

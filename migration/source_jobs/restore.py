@@ -8,7 +8,6 @@ tables that exist only on this server are then restored in the usual way.
 from __future__ import annotations
 
 import secrets
-import shutil
 from collections.abc import Collection, Iterator
 from functools import partial
 from typing import Final
@@ -25,6 +24,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.provenance import Source, copy_effect
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import Job, Work
@@ -84,7 +84,7 @@ class SourceRestore:
             raise RewindError(error.message, error.hint) from error  # no other source is tried after a write
         finally:
             self._set_loading(())
-            await backups.context.in_thread(shutil.rmtree, scratch, True)
+            await backups.context.in_thread(remove_tree, scratch)
 
     async def _approve(self, planned: RestorePlanned) -> None:
         """Checks and logs the worker's plan before it writes anything. Raises RewindError."""

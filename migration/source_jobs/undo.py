@@ -8,7 +8,6 @@ worker sends it (`undo_journal`), together with the job's progress, from which a
 from __future__ import annotations
 
 import secrets
-import shutil
 from functools import partial
 from typing import Final
 
@@ -25,6 +24,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
@@ -133,7 +133,7 @@ class SourceUndo:
                 raise
             raise _Interrupted(error.message, error.hint) from error
         finally:
-            await backups.context.in_thread(shutil.rmtree, scratch, True)
+            await backups.context.in_thread(remove_tree, scratch)
 
     async def _log_step(self, step: UndoStep) -> None:
         """Commits the worker's journal rows and progress, after which the worker may continue."""

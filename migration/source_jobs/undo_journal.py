@@ -124,7 +124,7 @@ def build_history(
         while unseen and (version is None or unseen[0] < version.log_index):
             position = unseen.pop(0)
             if builder is not None:
-                builder.add(base, position, False, reverts[position])
+                builder.add(base, position, is_target=False, reverts=reverts[position])
         if version is not None:
             if builder is None and version.is_target:
                 builder = HistoryBuilder(base, list(chain(*reverts.values())), selection)

@@ -394,7 +394,7 @@ class RelayedConnection(Connection):
         if message is not None:
             self._upstream.in_flight.clear()
         if self._upstream.in_flight:
-            self._pause(True)
+            self._pause(is_paused=True)
         super().finish(message)
 
     def _disconnect_if_finished(self) -> None:

@@ -6,7 +6,7 @@ Invariant: bytes keep their order, and nothing is inserted into the middle of a 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 from rewinddb.proxy.frames import HEADER_BYTES, unpack_header
 
@@ -19,6 +19,10 @@ TAIL_BYTES: Final = 1024  # inspected at the end of a longer query, for its opti
 class QueryFrame(NamedTuple):
     token: int
     body: bytes
+
+
+class OnForward(Protocol):
+    def __call__(self, token: int, body: bytes, /, is_whole: bool) -> object: ...
 
 
 class QueryStream:
@@ -35,7 +39,7 @@ class QueryStream:
     def __init__(
         self,
         should_intercept: Callable[[int, bytes], bool],
-        on_forward: Callable[[int, bytes, bool], object] = lambda token, body, is_whole: None,
+        on_forward: OnForward = lambda token, body, is_whole: None,
         inspected_bytes: int = MAX_INSPECTED_BYTES,
     ) -> None:
         self.is_held = False
@@ -93,7 +97,7 @@ class QueryStream:
                 done.append(QueryFrame(token, body))
                 begins = frame_ends
             else:
-                self._on_forward(token, body, True)
+                self._on_forward(token, body, is_whole=True)
             at = frame_ends
         if at > begins:
             done.append(data[begins:at])
@@ -106,7 +110,7 @@ class QueryStream:
         token, end = self._long
         self._long = QueryFrame(token, (end + data[max(low, high - TAIL_BYTES) : high])[-TAIL_BYTES:])
         if not self._passing:
-            self._on_forward(*self._long, False)
+            self._on_forward(*self._long, is_whole=False)
         return high
 
 

@@ -58,10 +58,10 @@ class UpstreamConnection(asyncio.Protocol):
         self._client.server_lost()
 
     def pause_writing(self) -> None:
-        self._client.server_is_full(True)
+        self._client.server_is_full(is_full=True)
 
     def resume_writing(self) -> None:
-        self._client.server_is_full(False)
+        self._client.server_is_full(is_full=False)
 
     # -- outstanding queries
 

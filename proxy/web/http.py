@@ -199,7 +199,7 @@ class Root(resource.Resource):
         """Fires with whether the catalog is current. Every check of credentials waits for this."""
         logins = self._clients.logins
         if logins.is_current():
-            return defer.succeed(True)
+            return defer.succeed(result=True)
         confirming: defer.Deferred[bool] = defer.Deferred()
         logins.confirm(confirming.callback)
         return confirming

@@ -138,7 +138,7 @@ class Compiler:
         term = raw[0] if is_term else Term.MAKE_OBJ
         children: list[tuple[Frame, Any]] = [*enumerate(arguments), *optargs.items()]
         for at, argument in children:
-            self._inside(term, at == 0, False, self._check_placements, argument, (*path, at))
+            self._inside(term, at == 0, literal_ok=False, visit=self._check_placements, raw=argument, path=(*path, at))
 
     def compile(self, raw: Any, path: Path = ()) -> Node:
         """Compiles a raw tree. Raises ReqlCompileError with the path of the offending term."""
@@ -292,7 +292,10 @@ class Compiler:
             constant = convert_at_path(_object, NO_ENV, {key: literal(value) for key, value in raw.items()}, path)
             return constant_node(constant, path, raw)
         literal_ok = self._literal_ok
-        nodes = {key: self.child(value, (*path, key), Term.MAKE_OBJ, False, literal_ok) for key, value in raw.items()}
+        nodes = {
+            key: self.child(value, (*path, key), Term.MAKE_OBJ, first=False, literal_ok=literal_ok)
+            for key, value in raw.items()
+        }
         between_passes = self.yield_between_passes(nodes)
         runs = []
         for key in sorted(nodes):  # the order determines which error is reported
@@ -352,7 +355,7 @@ class Compiler:
         for name, raw in raw_optargs.items():
             if name not in spec.optargs:
                 raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
-            optargs[name] = self.child(raw, (*path, name), spec.id, False)
+            optargs[name] = self.child(raw, (*path, name), spec.id, first=False)
         if self.global_optargs:
             for name in spec.optargs:
                 if name not in optargs and name in self.global_optargs:

@@ -288,7 +288,7 @@ class PointFeed(RowChangeFeed):
     note = ATOM_FEED
 
     def __init__(self, env: Env, feed: Subscription, options: FeedOptions, key: bytes, row: bytes | None) -> None:
-        super().__init__(env, feed, options, True)
+        super().__init__(env, feed, options, is_literal=True)
         self._key = key
         self._row = row if options.include_initial else None
 

@@ -126,7 +126,7 @@ class JoinLookup:
         keys, size = ALL_KEYS, 0
         rows: list[bytes] = []
         while len(rows) <= self._max_rows and size <= MAX_HELD_BYTES:
-            chunk = read.chunk(env, keys, min(CHUNK_ROWS, source.traffic.chunk_rows), False)
+            chunk = read.chunk(env, keys, min(CHUNK_ROWS, source.traffic.chunk_rows), reverse=False)
             if chunk is None:
                 break
             rows += chunk[0]

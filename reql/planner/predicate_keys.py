@@ -89,7 +89,7 @@ class FunctionCondition:
     def is_refuted(self, env: Env) -> bool:
         """Whether a join's predicate is false for the left row alone, as `left["a"] != None` may be."""
         for operand in self._preconditions:
-            if (value := _QueryOperands(env, self._nodes, False).value(operand)) is not True:
+            if (value := _QueryOperands(env, self._nodes, has_parameters=False).value(operand)) is not True:
                 return value is False
         return False
 

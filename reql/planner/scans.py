@@ -92,7 +92,7 @@ class ScanRequest:
             return bounds, _filter_read(env, source, plans, bool(self.wanted))
         paths = () if self.filters else (IndexPath(None, [ALL_KEYS]),)  # with filters, it may well be a whole scan
         Plan((Rule.PRIMARY_ORDER,), paths, self.filters, order).report(env, source)
-        inner = _filter_read(env, source, plans, True)
+        inner = _filter_read(env, source, plans, stops_early=True)
         return bounds, FirstRowsRead(source, inner, lambda rows: required.keep_texts(required.filters, rows)[0], order)
 
     def plan_index_scan(self, env: Env, source: ScannedTable, index: Index) -> PlannedScan:

@@ -90,7 +90,7 @@ class _SortedRead:
         last = self._read_run(0, hull(self._ranges), limit)
         if path.unordered is not None and self._may_have_unordered(last):
             count, self._ranges = len(self._found), [path.unordered]
-            self._read_range([Segment(path.unordered)], path.unordered, self._budget + 1, limit, False)
+            self._read_range([Segment(path.unordered)], path.unordered, self._budget + 1, limit, reverse=False)
             self._needs_sort |= len(self._found) > count
         keys = list(self._found.values()) if self._needs_sort else self._in_order()[:limit]
         if not self._filters:
@@ -141,7 +141,7 @@ class _SortedRead:
             tie = self._tie(found[count - 1], parts)
             rest = max(low, tie), min(high, after_prefix(tie))
             if rest[0] < rest[1] and is_last:
-                self._read_range(path.segments, rest, self._budget + 1, size, False)
+                self._read_range(path.segments, rest, self._budget + 1, size, reverse=False)
             elif rest[0] < rest[1]:
                 self._read_run(run + 1, rest, sum([entry.startswith(tie) for entry in found[:count]]))
         return found[count - 1]

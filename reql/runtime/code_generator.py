@@ -244,7 +244,7 @@ class CodeGenerator:
             return value
         name = self.name()
         self.emit(f"{name} = {value.code}")
-        return Expression(name, value.kind, True)
+        return Expression(name, value.kind, is_name=True)
 
     def bind(self, obj: Any) -> str:
         """Binds a Python object to a name in the generated code."""
@@ -280,7 +280,7 @@ class CodeGenerator:
         self.needs_yields |= not _is_cheap(node)
         name = self.hoist(f"evaluate_hoisted(env, {self.bind(node.run)})")
         self.emit(f"if {name} is FAILED: raise Bailout")
-        return Expression(name, "array" if node.term == Term.MAKE_ARRAY else "", True)
+        return Expression(name, "array" if node.term == Term.MAKE_ARRAY else "", is_name=True)
 
     # -- types
 
@@ -292,7 +292,7 @@ class CodeGenerator:
             raise CannotGenerate  # it would fail for every row
         value = self.assign(value)
         self.emit(f"if {_TYPE_GUARDS[kind].format(value.code)}: raise Bailout")
-        return Expression(value.code, kind, True)
+        return Expression(value.code, kind, is_name=True)
 
     def truth(self, value: Expression) -> str:
         """Returns an expression for the value's truth: everything but null and false is true."""
@@ -324,7 +324,7 @@ class CodeGenerator:
     def declare(self, slot: int) -> str:
         """Names the variable of the function."""
         name = self.name()
-        self._variables[slot] = Expression(name, "", True)
+        self._variables[slot] = Expression(name, "", is_name=True)
         return name
 
     def root(self, body: Node, is_condition: bool = False, streams: bool = False) -> Expression:
@@ -360,9 +360,9 @@ class CodeGenerator:
         if node.constant is not MISSING:
             return self._constant(node.constant)
         if node.raw.__class__ is Parameter:
-            return Expression(self.hoist(f"params[{int(node.raw[1])}]"), "", True)
+            return Expression(self.hoist(f"params[{int(node.raw[1])}]"), "", is_name=True)
         if node.slot >= 0:
-            return self._variables.get(node.slot) or Expression(self.hoist(f"slots[{node.slot}]"), "", True)
+            return self._variables.get(node.slot) or Expression(self.hoist(f"slots[{node.slot}]"), "", is_name=True)
         if returns_stream(node):
             raise CannotGenerate
         if not has_trait(node.term, RETURNS_NON_DATUM) and self.is_loop_invariant(node):
@@ -402,15 +402,15 @@ class CodeGenerator:
 
     def _constant(self, value: Any) -> Expression:
         if value.__class__ in (int, float):
-            return Expression(f"({value!r})", "number", True)
+            return Expression(f"({value!r})", "number", is_name=True)
         if value is None:
-            return Expression("null", "", True)  # a literal None would trigger SyntaxWarnings
+            return Expression("null", "", is_name=True)  # a literal None would trigger SyntaxWarnings
         if value.__class__ in (str, bool):
-            return Expression(repr(value), _KINDS.get(value.__class__, ""), True)
+            return Expression(repr(value), _KINDS.get(value.__class__, ""), is_name=True)
         kind = "array" if value.__class__ is list else ""
         if value.__class__ is dict:
             kind = "object" if d.PTYPE_KEY not in value else "time" if value[d.PTYPE_KEY] == d.TIME else ""
-        return Expression(self.bind(value), kind, True)
+        return Expression(self.bind(value), kind, is_name=True)
 
     def store_variables(self) -> None:
         """Stores all variables in the slots that closures read."""
@@ -428,7 +428,7 @@ class CodeGenerator:
         name = self.name()
         self.emit(f"{name} = {expression}")
         self.emit(f"if {name}.__class__ not in DATUM_TYPES: {name} = datum_of(env, {name})")
-        return Expression(name, "", True)
+        return Expression(name, "", is_name=True)
 
     # -- nested functions
 
@@ -458,7 +458,7 @@ class CodeGenerator:
         with self.block(f"for {name} in {iterable.format(items.code)}:"):
             self.loops += 1
             try:
-                yield Expression(name, "", True)
+                yield Expression(name, "", is_name=True)
             finally:
                 self.loops -= 1
 

@@ -54,7 +54,9 @@ class RowCode:
     @cached_property
     def keep(self) -> Loop:
         """The filter loop. A non-existence error keeps the row if `on_missing` is true."""
-        return self._loop("if {value}: add({row})", "if fallback({row}): add({row})", "if on_missing: add({row})", True)
+        return self._loop(
+            "if {value}: add({row})", "if fallback({row}): add({row})", "if on_missing: add({row})", is_condition=True
+        )
 
     def _loop(self, step: str, fall_back: str, missing: str, is_condition: bool) -> Loop:
         generator = CodeGenerator(level=3, row_slot=self._slot)

@@ -56,7 +56,7 @@ def query_text(term: Any, show: FormatValue = redact, parameters: Sequence[Any] 
         show: Formats a data value.
         parameters: The literals that were lifted out of the term (`shapes`).
     """
-    return _Printer(show, parameters).term(term, 0, False)
+    return _Printer(show, parameters).term(term, 0, picks=False)
 
 
 class ShapeTexts:
@@ -96,7 +96,7 @@ class ShapeTexts:
         if picked is None:
             printer = _Printer(redact, parameters, self._shows_indexes)
             with suppress(LookupError, TypeError):
-                printer.term(self._raw, 0, False)
+                printer.term(self._raw, 0, picks=False)
             self._picked = picked = printer.picked
         fields: Any = None
         if picked:
@@ -113,7 +113,7 @@ class ShapeTexts:
     def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
         text = ""
         with suppress(LookupError, TypeError):
-            whole = self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, False)
+            whole = self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, picks=False)
             text = _shortened(whole, self._shows_indexes)
         if len(self._known) >= MAX_CACHED_TEXTS:
             self._known.clear()
@@ -210,7 +210,7 @@ class _Printer:
     def _array(self, items: list[Any], depth: int) -> str:
         """A redacted array shows its items only if they contain writes, or tables for the statistics."""
         shown_count = self._shown_count
-        texts = [self.term(item, depth + 1, False) for item in items[:MAX_ARGUMENTS]]
+        texts = [self.term(item, depth + 1, picks=False) for item in items[:MAX_ARGUMENTS]]
         return "[...]" if self._show is redact and self._shown_count == shown_count else f"[{', '.join(texts)}]"
 
     def _object(self, fields: Mapping[str, Any], depth: int) -> str:
@@ -222,7 +222,7 @@ class _Printer:
         texts = []
         for value in islice((one for one in values if one.__class__ in (list, dict)), MAX_ARGUMENTS):
             shown_count = self._shown_count
-            text = self.term(value, depth + 1, False)
+            text = self.term(value, depth + 1, picks=False)
             if self._shown_count > shown_count:
                 texts.append(f"...: {text}")
         return texts
@@ -232,7 +232,7 @@ class _Printer:
         texts = []
         for name, value in islice(fields.items(), MAX_FIELDS):
             is_term = not is_data and value.__class__ in (list, dict)
-            text = self.term(value, depth + 1, False) if is_term else self._show(value)
+            text = self.term(value, depth + 1, picks=False) if is_term else self._show(value)
             texts.append(f"{name if _FIELD.fullmatch(name) else '...'}: {text}")
         if len(fields) > MAX_FIELDS:
             rest = islice(fields.values(), MAX_FIELDS, None) if self._shows_indexes and not is_data else ()

@@ -214,7 +214,7 @@ def difference(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     if all(argument.term != Term.ARGS for argument in node.arguments):
         first, second = node.arguments
         later = Node(lambda env: partial(_others, env, second, path), second.term, second.path, second.raw)
-        node.run = call_runner(_DIFFERENCE, [first, later], {}, path, False)
+        node.run = call_runner(_DIFFERENCE, [first, later], {}, path, has_args=False)
     return node
 
 

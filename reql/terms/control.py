@@ -148,7 +148,7 @@ def func(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     names = _variable_names(arguments[0], path)
     literal_ok = compiler.literal_ok
     slots, body, captures = compiler.with_variables(
-        names, lambda: compiler.child(arguments[1], (*path, 1), Term.FUNC, False, literal_ok)
+        names, lambda: compiler.child(arguments[1], (*path, 1), Term.FUNC, first=False, literal_ok=literal_ok)
     )
 
     def run(env: Env) -> Func:

@@ -87,11 +87,11 @@ def _map(generator: CodeGenerator, node: Node) -> Expression:
     with generator.loop(together) as item:
         values = [item]
         if len(items) > 1:
-            values = [Expression(generator.name(), "", True) for _ in items]
+            values = [Expression(generator.name(), "", is_name=True) for _ in items]
             generator.emit(f"{', '.join(value.code for value in values)} = {item.code}")
         generator.emit(f"{out}.append({generator.call(function, *values).code})")
     generator.emit(f"if len({out}) > limit: raise Bailout")
-    return Expression(out, "array", True)
+    return Expression(out, "array", is_name=True)
 
 
 @emitter(Term.CONCAT_MAP, streams=True)
@@ -103,7 +103,7 @@ def _concat_map(generator: CodeGenerator, node: Node) -> Expression:
         with generator.variables(function, item):
             generator.emit(f"{out} += {generator.sequence(function.arguments[0]).code}")
         generator.emit(f"if len({out}) > limit: raise Bailout")
-    return Expression(out, "array", True)
+    return Expression(out, "array", is_name=True)
 
 
 @emitter(Term.UNION)
@@ -154,7 +154,7 @@ def _filter(generator: CodeGenerator, node: Node) -> Expression:
             generator.emit(f"if {_condition(generator, function, item)}: {out}.append({item.code})")
         generator.emit(f"except NON_EXISTENCE: {f'{out}.append({item.code})' if default else 'pass'}")
     generator.emit(f"if len({out}) > limit: raise Bailout")
-    return Expression(out, "array", True)
+    return Expression(out, "array", is_name=True)
 
 
 def _contains_values(target: list[Any], items: list[Any]) -> bool:
@@ -186,7 +186,7 @@ def _contains(generator: CodeGenerator, node: Node) -> Expression:
     with generator.loop(items) as item, generator.block(f"if {_test(generator, function, item)}:"):
         generator.emit(f"{found} = True")
         generator.emit("break")
-    return Expression(found, "bool", True)
+    return Expression(found, "bool", is_name=True)
 
 
 def _offsets_in(items: list[Any], target: Any) -> list[int]:
@@ -204,7 +204,7 @@ def _offsets_by(generator: CodeGenerator, node: Node) -> Expression:
         with generator.block("try:"):
             generator.emit(f"if {_condition(generator, function, item)}: {out}.append({index})")
         generator.emit("except NON_EXISTENCE: pass")
-    return Expression(out, "array", True)
+    return Expression(out, "array", is_name=True)
 
 
 @emitter(Term.OFFSETS_OF)
@@ -251,7 +251,7 @@ def _reduce(generator: CodeGenerator, node: Node) -> Expression:
     function = _function(node, arity=2)
     items = _items(generator, node)
     generator.emit(f"if not {items.code}: raise MissingValue")
-    total = Expression(generator.name(), "", True)
+    total = Expression(generator.name(), "", is_name=True)
     generator.emit(f"{total.code} = {items.code}[0]")
     with generator.loop(Expression(f"{items.code}[1:]")) as item:
         generator.emit(f"{total.code} = {generator.call(function, total, item).code}")
@@ -261,7 +261,7 @@ def _reduce(generator: CodeGenerator, node: Node) -> Expression:
 @emitter(Term.FOLD)
 def _fold(generator: CodeGenerator, node: Node) -> Expression:
     function = _function(node, at=2, arity=2)
-    total = Expression(generator.name(), "", True)
+    total = Expression(generator.name(), "", is_name=True)
     generator.emit(f"{total.code} = {generator.write(node.arguments[1]).code}")
     items = _items(generator, node)
     with generator.loop(items) as item:
@@ -300,7 +300,7 @@ def _count(generator: CodeGenerator, node: Node) -> Expression:
         with generator.block("try:"):
             generator.emit(f"if {_condition(generator, function, item)}: {count} += 1")
         generator.emit("except NON_EXISTENCE: pass")
-    return Expression(count, "number", True)
+    return Expression(count, "number", is_name=True)
 
 
 @emitter(Term.IS_EMPTY)

@@ -181,7 +181,7 @@ def _default(generator: CodeGenerator, node: Node) -> Expression:
     generator.emit(f"if {chosen} is None:")
     generator.lines += lines
     generator.emit(f"    {chosen} = {other.code}")
-    return Expression(chosen, "", True)
+    return Expression(chosen, "", is_name=True)
 
 
 # ---- objects and arrays ----------------------------------------------------------------------------------------
@@ -250,7 +250,7 @@ def _merge(generator: CodeGenerator, node: Node) -> Expression:
         generator.emit(f"{merged}.append({one.code})")
     generator.emit(f"if not {is_array}: {merged} = {merged}[0]")
     generator.emit(f"elif len({merged}) > limit: raise Bailout")
-    return Expression(merged, "", True)
+    return Expression(merged, "", is_name=True)
 
 
 def _merge_layers(generator: CodeGenerator, merged: Expression, layers: list[Node]) -> Expression:
@@ -339,11 +339,11 @@ def _logic(term: Term, operator: str) -> None:
                 continue
             chosen = generator.name()
             generator.emit(f"{chosen} = {value.code}")
-            test = generator.truth(Expression(chosen, value.kind, True))
+            test = generator.truth(Expression(chosen, value.kind, is_name=True))
             generator.emit(f"if {test}:" if operator == "and" else f"if not {test}:")
             generator.lines += lines
             generator.emit(f"    {chosen} = {other.code}")
-            value = Expression(chosen, value.kind if value.kind == other.kind else "", True)
+            value = Expression(chosen, value.kind if value.kind == other.kind else "", is_name=True)
         return value
 
 
@@ -398,7 +398,7 @@ def _branch(generator: CodeGenerator, node: Node) -> Expression:
     with generator.block("else:"):
         second = generator.write(others[0]) if len(others) == 1 else _branch(generator, _with_arguments(node, others))
         generator.emit(f"{chosen} = {second.code}")
-    return Expression(chosen, first.kind if first.kind == second.kind else "", True)
+    return Expression(chosen, first.kind if first.kind == second.kind else "", is_name=True)
 
 
 def _with_arguments(node: Node, arguments: list[Node]) -> Node:

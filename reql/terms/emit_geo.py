@@ -101,7 +101,7 @@ def _distance(generator: CodeGenerator, node: Node) -> Expression:
     origin = generator.hoist(
         f"{generator.bind(_distance_from)}(env, {generator.hoist_term(fixed[0]).code}, {{{optargs}}})"
     )
-    found = Expression(generator.name(), "number", True)
+    found = Expression(generator.name(), "number", is_name=True)
     generator.columns[found.code] = (
         f"{generator.bind(partial(_distances, code, generator.is_unconditional))}(env, rows, {origin})"
     )

@@ -96,7 +96,7 @@ def _arithmetic(term: Term, sign: str, general_path: Any) -> None:
             f"if {result}.is_integer() or {result} - {result} != 0 if {result}.__class__ is float else "
             f"{result}.__class__ is int and not ({exact}-MAX_INT <= {result} <= MAX_INT): {result} = {call}"
         )
-        return Expression(result, "number" if are_numbers else "", True)
+        return Expression(result, "number" if are_numbers else "", is_name=True)
 
 
 _arithmetic(Term.ADD, "+", math.add)
@@ -132,7 +132,7 @@ def _rounding(term: Term, rounded: str, general_path: Any) -> None:
         generator.emit(f"{result} = {rounded.format(number)}")
         call = f"{generator.bind(general_path)}(env, {number})"
         generator.emit(f"if not {result} or not -MAX_INT <= {result} <= MAX_INT: {result} = {call}")
-        return Expression(result, "number", True)
+        return Expression(result, "number", is_name=True)
 
 
 def _nearest(value: float) -> int:

@@ -236,7 +236,7 @@ def group(env: Env, value: Any, *by: Any, path: Path, **optargs: Any) -> Stream:
                 stream = IndexedRows(env, table.source, table, name)
             except ReqlError as error:
                 stream = FailingStream(error)
-            return stream.add(GroupByIndex(funcs, multi(), path, True))
+            return stream.add(GroupByIndex(funcs, multi(), path, is_stored=True))
         else:
             stream = as_stream(env, TableSlice(table, name, sorting=1))
     if stream is None:

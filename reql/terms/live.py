@@ -59,7 +59,7 @@ class LiveRead:
             )
         is_profiled, compiler.is_profiled, compiler.is_live = compiler.is_profiled, False, True
         try:
-            node = compiler.child(arguments[0], (*path, 0), Term.CHANGES, True)
+            node = compiler.child(arguments[0], (*path, 0), Term.CHANGES, first=True)
         finally:
             compiler.is_profiled, compiler.is_live = is_profiled, False
         options = {name: option.raw for name, option in compiler.global_optargs.items()}
@@ -70,7 +70,9 @@ class LiveRead:
         shown = raw if compiler.large_tree is None else [raw[0], [None]]
         db = default_db_name(options.get("db")) or ""
         return cls(
-            node, source, ShapeTexts(shown, options.get("query_label"), False, default_db=db, shows_indexes=True)
+            node,
+            source,
+            ShapeTexts(shown, options.get("query_label"), is_atomic=False, default_db=db, shows_indexes=True),
         )
 
     def evaluate(self, env: Env, max_bytes: int) -> tuple[bytes, int]:

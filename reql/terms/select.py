@@ -276,8 +276,8 @@ BOUNDS: Final = {name: _bound_kind(name) for name in ("left_bound", "right_bound
 
 
 def _between(env: Env, part: TableSlice, low: Any, high: Any, optargs: dict[str, Any]) -> TableSlice:
-    left_open = open_bound(optargs, "left_bound", False)
-    right_open = open_bound(optargs, "right_bound", True)
+    left_open = open_bound(optargs, "left_bound", default=False)
+    right_open = open_bound(optargs, "right_bound", default=True)
     index = optargs.get("index")
     if index is None:
         index = part.index if part.index is not None else part.table.source.primary_key

@@ -114,11 +114,11 @@ def _slice_stream(env: Env, value: Any, left: int, right: int | None) -> Any:
 )
 def slice_(env: Env, value: Any, left: int, right: int | None = None, **optargs: Any) -> Any:
     """Part of an array, string, binary or stream. Negative bounds count from the end."""
-    left_open = open_bound(optargs, "left_bound", False)
+    left_open = open_bound(optargs, "left_bound", default=False)
     if right is None:
         right, right_open = -1, False
     else:
-        right_open = open_bound(optargs, "right_bound", True)
+        right_open = open_bound(optargs, "right_bound", default=True)
     return _slice(env, value, left, left_open, right, right_open)
 
 
@@ -151,7 +151,7 @@ def _slice(env: Env, value: Any, left: int, left_open: bool, right: int, right_o
 )
 def skip(env: Env, value: Any, count: int, **optargs: Any) -> Any:
     """All but the first `count`."""
-    return _slice(env, value, count, open_bound(optargs, "left_bound", False), -1, False)
+    return _slice(env, value, count, open_bound(optargs, "left_bound", default=False), -1, right_open=False)
 
 
 @term(

@@ -194,8 +194,8 @@ def during(env: Env, value: Any, low: Any, high: Any, **bounds: Any) -> bool:
         return default if name not in bounds else convert_argument(BOUNDS[name], env, bounds[name](), name) == "open"
 
     after, before = order.compare(value, low), order.compare(value, high)
-    return (after > 0 or (after == 0 and not is_open("left_bound", False))) and (
-        before < 0 or (before == 0 and not is_open("right_bound", True))
+    return (after > 0 or (after == 0 and not is_open("left_bound", default=False))) and (
+        before < 0 or (before == 0 and not is_open("right_bound", default=True))
     )
 
 

@@ -180,12 +180,12 @@ def _coerce_value(env: Env, value: Any, name: str) -> Any:
         return True
     start = value_type_name(env, value)
     if not is_sequence(value):
-        return _fail_coercion(start, name, True)
+        return _fail_coercion(start, name, value=True)
     if name in ("ARRAY", "DATUM"):
         return to_list(env, as_stream(env, value))
     if name == "OBJECT":
         return object_from(as_stream(env, value).rows(env))
-    return _fail_coercion(start, name, True)
+    return _fail_coercion(start, name, value=True)
 
 
 def _coerce_datum(env: Env, datum: Any, name: str, value: Any) -> Any:

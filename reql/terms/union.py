@@ -101,7 +101,7 @@ class FeedUnion(UnionStream):
     __slots__ = ("_has_begun", "_not_ready")
 
     def __init__(self, feeds: list[Stream], path: Path) -> None:
-        super().__init__(feeds, True, path)
+        super().__init__(feeds, interleaved=True, path=path)
         self._has_begun = False
         self._not_ready = len(feeds)
 
@@ -249,11 +249,11 @@ def union(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 def _union(env: Env, values: list[Any], order: Node | None, path: Path) -> Any:
     streams = [ungrouped_stream(env, value, at) for at, value in enumerate(values)]
     if order is None:
-        return materialize_if_array(env, UnionStream(streams, True, path))
+        return materialize_if_array(env, UnionStream(streams, interleaved=True, path=path))
     if order.term == Term.MAKE_ARRAY:
         by = order.arguments
         if not by:
-            return materialize_if_array(env, UnionStream(streams, False, path))
+            return materialize_if_array(env, UnionStream(streams, interleaved=False, path=path))
     else:
         interleave = order.run(env)
         if interleave.__class__ is bool:

@@ -103,7 +103,14 @@ def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
     )
     try:
         # Private addresses are allowed: an administrator configured the URL, and Alertmanager usually has one.
-        response = HttpExchange(request, True, MAX_RESPONSE_BYTES, "RewindDB", ca_file, proxy).run()
+        response = HttpExchange(
+            request,
+            private_addresses=True,
+            max_bytes=MAX_RESPONSE_BYTES,
+            agent="RewindDB",
+            ca_file=ca_file,
+            proxy=proxy,
+        ).run()
     except HttpFailure as error:
         raise DeliveryFailed(f"The request{' through the proxy' if proxy else ''} failed: {error.message}.") from error
     if response.status not in OK:

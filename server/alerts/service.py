@@ -208,7 +208,7 @@ class AlertService:
         for name, delivery in self._deliveries.items():
             if delivery.error and self._seconds() - delivery.failing_since_s >= FAILURE_ISSUE_AFTER_S:
                 text = f"Alerts do not reach {name}: {delivery.error}"
-                yield Issue("alerts_undelivered", name, False, text, {"target": name, "error": delivery.error})
+                yield Issue.warning("alerts_undelivered", name, text, {"target": name, "error": delivery.error})
 
     def test(self, name: str) -> Deferred[None]:
         """Sends a test alert to a target. Fails if it is not delivered."""

@@ -118,11 +118,11 @@ def parse_target(key: Any, row: Row) -> AlertTarget:
         mail_to=fields.names("to", "to"),
         password_file=fields.text("password_file", ""),
         tls_ca_file=fields.text("tls_ca_file", ""),
-        starttls=fields.flag("starttls", True),
+        starttls=fields.flag("starttls", default=True),
         proxy=fields.text("proxy", ""),
-        critical_only=fields.flag("critical_only", False),
+        critical_only=fields.flag("critical_only", default=False),
         destructive_queries=fields.flag("destructive_queries", default=False),
-        enabled=fields.flag("enabled", True),
+        enabled=fields.flag("enabled", default=True),
     )
     fields.end()
     return _check_mail(target) if kind == MAIL else _check_web(target)

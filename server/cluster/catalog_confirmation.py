@@ -34,16 +34,16 @@ class _Request:
         self._node = node
         self._timers = timers
         self._done = done
-        self._timeout: DelayedCall = timers.callLater(MAX_WAIT_S, self._done, False)
+        self._timeout: DelayedCall = timers.callLater(MAX_WAIT_S, self._done, False)  # noqa: FBT003
 
     def attempt(self) -> None:
         node = self._node
         if not self._timeout.active():
             return
         if node.can_read():
-            self._finish(True)
+            self._finish(is_confirmed=True)
         elif node.is_paused or (node.leader_id is None and node.silent_ms > LEADERLESS_AFTER_MS):
-            self._finish(False)
+            self._finish(is_confirmed=False)
         elif node.follower_reads.can_confirm():
             node.follower_reads.confirm(self._on_outcome)
         else:  # a leader without a lease, a follower of an older leader, or one that lags
@@ -51,7 +51,7 @@ class _Request:
 
     def _on_outcome(self, error: Exception | None) -> None:
         if error is None:
-            self._timers.callLater(0, self._finish, True)  # outside the node, which may be applying entries
+            self._timers.callLater(0, lambda: self._finish(is_confirmed=True))  # the node may be applying entries
         else:
             self._timers.callLater(RETRY_INTERVAL_S, self.attempt)
 

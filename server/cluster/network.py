@@ -108,7 +108,7 @@ class ProtocolAdapter(asyncio.Protocol):
                 self._wire.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
         self._wire.abort()
 
-    def registerProducer(self, producer: Any, _is_streaming: bool) -> None:
+    def registerProducer(self, producer: Any, streaming: bool) -> None:
         self._producer = producer
 
     def getPeer(self) -> PeerAddress:

@@ -74,7 +74,7 @@ class ScaleDownMonitor:
                 f"{member.name} was taken out of cluster.peers, but is still a member. It is removed once it is "
                 f"stopped and all other servers run with the new list, or by `rewinddb member remove {member.name}`."
             )
-            yield Issue("member_not_in_peers", member.server_id, False, text, {"member": member.name})
+            yield Issue.warning("member_not_in_peers", member.server_id, text, {"member": member.name})
 
     async def is_dropped_by_all(self, address: str) -> bool:
         """Whether all listed servers answer, as members of this cluster whose lists lack the address."""
@@ -151,4 +151,4 @@ class ForeignPeerMonitor:
                     f"{name} is in cluster.peers but belongs to another cluster, so its writes are not replicated "
                     "here. Restart the server whose data are not needed with an empty data directory."
                 )
-                yield Issue("peer_in_other_cluster", name, True, text, {"address": name, "cluster_id": cluster_id})
+                yield Issue.critical("peer_in_other_cluster", name, text, {"address": name, "cluster_id": cluster_id})

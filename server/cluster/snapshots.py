@@ -261,7 +261,7 @@ class SnapshotManager:
             path = str(self._data_directory.path)
             text = f"It needs {format_size(missing)} more disk space in {path} to catch up from a snapshot."
             info = {"free_bytes": self._required_bytes - missing, "folder": path}
-            yield Issue("disk_full", str(self._directory), True, text, info)
+            yield Issue.critical("disk_full", str(self._directory), text, info)
 
     def free_leftovers(self) -> bool:
         """Starts to delete interrupted transfers and old damaged files. Returns whether space is being freed."""

@@ -28,8 +28,13 @@ from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions
 
-Submit = Callable[[list[Effect], str, WritingQuery, int, bool], Subscribe | None]
-"""Proposes (effects, durability, query, number of new rows, whether it is the query's last write)."""
+
+class Submit(Protocol):
+    """Proposes effects that insert `new` rows. `is_last` says that their query writes nothing more."""
+
+    def __call__(
+        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, is_last: bool
+    ) -> Subscribe | None: ...
 
 
 class SubmitAlone(Protocol):
@@ -216,7 +221,7 @@ class GatedBatch(RowBatch):
         gate._close(self)
         if len(self.effects) > 1 or (self._query and self._query.entry and self.effects):
             return gate._submit_counted(self.effects, durability, self._query, self.new, is_last=True)
-        return gate._submit(self.effects, durability, self._query, self.new, True) if self.effects else None
+        return gate._submit(self.effects, durability, self._query, self.new, is_last=True) if self.effects else None
 
     def commit_later(self) -> Callable[[], None]:
         """Starts a hard commit. Returns a function that waits for it and raises any error."""

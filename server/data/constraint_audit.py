@@ -124,7 +124,7 @@ class ConstraintAudit:
             info = {"table": name, "unique_indexes": list(lost.unique), "expiry": lost.expiry} | (
                 {"schema": True} if lost.has_schema else {}
             )
-            yield Issue("constraint_lost", name, False, text, info)
+            yield Issue.warning("constraint_lost", name, text, info)
         is_current = self._violated and self._raft_term == self._current_term()
         for index_id, table_id in _unique_indexes(catalog).items() if is_current else ():
             if index_id in self._violated:
@@ -134,14 +134,14 @@ class ConstraintAudit:
                     f"Several rows of {name} have the same key in the unique index `{index}`, because an earlier "
                     "release wrote them. Change or delete them."
                 )
-                yield Issue("unique_violated", f"{name} {index}", True, text, {"table": name, "index": index})
+                yield Issue.critical("unique_violated", f"{name} {index}", text, {"table": name, "index": index})
         for table_id in _schema_tables(catalog).keys() & self._violated if is_current else ():
             name = catalog.name_of(catalog.tables[table_id])
             text = (
                 f"Rows of {name} do not match its schema, because an earlier release wrote them. Change or delete "
                 "them. Setting the schema with any change, such as a `$comment`, lists some of their keys."
             )
-            yield Issue("schema_violated", name, True, text, {"table": name})
+            yield Issue.critical("schema_violated", name, text, {"table": name})
 
 
 def _unique_indexes(catalog: Catalog) -> dict[int, int]:

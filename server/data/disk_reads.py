@@ -52,7 +52,7 @@ class DiskReads:
         self._engine = engine = cast(RocksEngine, self._machine.engine)
         self._latency, self._prefetcher = engine.latency, engine.prefetcher
         self._warm.clear()
-        engine.latency.on_slow = partial(setattr, self, "is_slow", True)
+        engine.latency.on_slow = partial(setattr, self, "is_slow", True)  # noqa: FBT003
         if engine.latency.is_slow or engine.files():  # nothing of them is cached yet
             engine.latency.assume_slow()
 
@@ -82,7 +82,7 @@ class DiskReads:
         return partial(self._load_row, stored_key)
 
     def _load_row(self, key: bytes, done: DoneCallback) -> None:
-        self._prefetcher.load_keys((key,), True, self._soon, self._order.hold(key, done))
+        self._prefetcher.load_keys((key,), True, self._soon, self._order.hold(key, done))  # noqa: FBT003 (each cold get)
 
     def plan_rows(
         self, table_id: int, keys: Sequence[bytes], is_view: bool, is_write: bool, query: object = None
@@ -120,7 +120,11 @@ class DiskReads:
         plan_holders = partial(self._plan_holders, prefix, ranges)
         load = plan_holders() if entries is None else partial(_load_in_turn, entries, plan_holders)
         self._count(table_id, len(ranges), load)
-        return None if load is None else self._order.ordered(load, [prefix + key for key, *_ in changes], True, query)
+        return (
+            None
+            if load is None
+            else self._order.ordered(load, [prefix + key for key, *_ in changes], holds=True, query=query)
+        )
 
     def _plan_holders(self, prefix: bytes, ranges: Sequence[tuple[bytes, bytes]]) -> Load | None:
         """Plans the load of the first row in each range of index entries."""

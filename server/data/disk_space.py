@@ -234,7 +234,7 @@ class DiskSpaceMonitor:
         """The disk issues, for `current_issues`."""
         if self.is_short:
             info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
-            yield Issue("disk_full", str(self._path), True, self._replica.shortage, info)
+            yield Issue.critical("disk_full", str(self._path), self._replica.shortage, info)
 
     def _handle_shortage(self, is_waiting: bool, was_short: bool) -> None:
         allowed = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"

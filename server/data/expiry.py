@@ -101,7 +101,10 @@ class RowExpiry:
             return
         options, keys = table.options, list(dict.fromkeys(found))
         query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {data.catalog.name_of(table)}")
-        if self._disk.is_slow and (load := self._disk.plan_rows(table_id, keys, False, True)) is not None:
+        if (
+            self._disk.is_slow
+            and (load := self._disk.plan_rows(table_id, keys, is_view=False, is_write=True)) is not None
+        ):
             self._fibers.wait_for(load)
         batch = data.writing(table_id, query)
         if data.catalog.tables.get(table_id) is not table or table.options is not options or data.is_altered(table_id):
@@ -140,4 +143,4 @@ def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
     if names:
         listed = ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")
         text = f"Row expiry is paused for {listed}. To resume it, set `expiry.paused` to false in `table_config`."
-        yield Issue("expiry_paused", "", False, text, {"tables": names})
+        yield Issue.warning("expiry_paused", "", text, {"tables": names})

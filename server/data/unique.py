@@ -276,7 +276,7 @@ def _check_row(attempt: Attempt, enforced: EnforcedIndexes, key: bytes, row: byt
     table_id = enforced.table.table_id
 
     def first_in(index_id: int, low: bytes, high: bytes) -> list[bytes]:
-        return [holder for _, holder in attempt.scan(table_id, Span(index_id, low, high, 1, False))]
+        return [holder for _, holder in attempt.scan(table_id, Span(index_id, low, high, 1, reverse=False))]
 
     for index_id, encoded in sorted(enforced.keys_of(row) - enforced.keys_of(attempt.snapshot.get(table_id, key))):
         for holder in _holders(partial(first_in, index_id), encoded):

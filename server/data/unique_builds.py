@@ -128,7 +128,7 @@ class UniqueBuilds:
                     index_id,
                     WritingQuery("", "", RESUME_QUERY),
                     partial(waiting.pause, self._fibers),
-                    False,
+                    may_read=False,
                 )
                 self._fibers.run_task(resume).addErrback(_log_failure)
 

@@ -96,7 +96,7 @@ def read_logging_config(path: str) -> dict[str, Any]:
 def set_up(level: str, log_format: str, file: str, config_file: str) -> None:
     """Configures logging for this process, so that it never blocks. Raises BadSetting if a file cannot be used."""
     configure(level, log_format, file, config_file)
-    logging.captureWarnings(True)
+    logging.captureWarnings(capture=True)
     if not (warnings := logging.getLogger("py.warnings")).hasHandlers():
         warnings.addHandler(logging.StreamHandler(sys.stderr))
     background = cache(BackgroundHandler)

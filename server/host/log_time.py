@@ -257,7 +257,7 @@ class LogTime:
                 f"Its system clock is {abs(apart_s):.0f} seconds {'ahead of' if apart_s > 0 else 'behind'} the log's "
                 "time, which governs recovery targets, schedules and retention. Check the clock (`timedatectl`)."
             )
-            yield Issue("clock_leap", "", False, text, {"ahead": round(apart_s, 1)})
+            yield Issue.warning("clock_leap", "", text, {"ahead": round(apart_s, 1)})
 
     def _persist(self) -> None:
         """Persists the state when the offset has changed, and at least every PERSIST_INTERVAL_S."""

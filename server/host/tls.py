@@ -191,7 +191,7 @@ def certificate_issues(now_s: float | None = None) -> Iterator[Issue]:
     now_s = time.time() if now_s is None else now_s
     for name, problem in sorted({options.files[0]: options.problem for options in _LOADED if options.problem}.items()):
         text = f"A certificate is unusable: {problem}. Replace the file, then send SIGHUP."
-        yield Issue("certificate_unusable", name, True, text, {"file": name, "error": problem})
+        yield Issue.critical("certificate_unusable", name, text, {"file": name, "error": problem})
     expiries: dict[str, float] = {}  # ports that share a file may have loaded different versions of it
     for options in _LOADED:
         for name, expires_s in ((options.files[0], options.expires_s), (options.files[2], options.ca_expires_s)):

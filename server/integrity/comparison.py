@@ -92,8 +92,10 @@ def find_difference(outcomes: Mapping[int, Outcome], voters: Collection[int]) ->
     if len({one.version for one in outcomes.values()}) == 1:
         for candidate in digests.values():
             if 2 * sum(digests.get(voter) == candidate for voter in voters) > len(voters):
-                return Difference({member for member, one in digests.items() if one != candidate}, table_ids, True)
-    return Difference(set(digests) if table_ids else set(), table_ids, False)
+                return Difference(
+                    {member for member, one in digests.items() if one != candidate}, table_ids, is_decided=True
+                )
+    return Difference(set(digests) if table_ids else set(), table_ids, is_decided=False)
 
 
 class Comparisons:
@@ -120,7 +122,7 @@ class Comparisons:
                 "version shows which are right. Complete any upgrade, or remove the member whose rows are wrong. Then "
                 "run `rewinddb verify --storage`."
             )
-            yield Issue(ISSUE, "comparison", True, text, {"kind": "undecided", "servers": names})
+            yield Issue.critical(ISSUE, "comparison", text, {"kind": "undecided", "servers": names})
 
     def tick(self) -> None:
         server, members = self._server, self._server.cluster.members

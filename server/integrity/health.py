@@ -84,7 +84,7 @@ class StorageHealth:
     def issues(self, remedy: str) -> Iterator[Issue]:
         if (finding := self.damage) is not None:
             info = {"kind": finding.kind, "file": str(self._directory.path / finding.file)}
-            yield Issue(ISSUE, "", True, f"Its storage is damaged ({finding}). {remedy}", info)
+            yield Issue.critical(ISSUE, "", f"Its storage is damaged ({finding}). {remedy}", info)
 
     def stop(self) -> None:
         self._is_stopped = True

@@ -96,7 +96,7 @@ class ForkClient:
                 except OSError:
                     ours.close()
                     raise
-            ours.setblocking(False)
+            ours.setblocking(False)  # noqa: FBT003
             self._server = process, ours
         return self._server[1]
 

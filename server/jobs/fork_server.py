@@ -43,7 +43,7 @@ class ForkServer:
 
     def serve(self) -> None:
         """Returns when the server has closed the control socket, or died. Children that still run are killed."""
-        self._wakeup_writer.setblocking(False)
+        self._wakeup_writer.setblocking(False)  # noqa: FBT003
         signal.set_wakeup_fd(self._wakeup_writer.fileno())
         signal.signal(signal.SIGCHLD, lambda number, frame: None)
         self._selector.register(self._control, selectors.EVENT_READ)

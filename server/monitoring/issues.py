@@ -71,10 +71,9 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
         errors = write_errors()
         for message in sorted(set(errors.values())):
             servers = [server for server in system.all_servers(catalog) if errors.get(server.server_id) == message]
-            yield Issue(
+            yield Issue.warning(
                 "log_write_error",
                 message,
-                False,
                 f"The following server{'s' * (len(servers) > 1)} encountered an error while writing log statements: "
                 f"{', '.join(server.name for server in servers)}.\n\nThe error message reported is: {message}\n\n"
                 "Please fix the problem that is preventing the server from writing to their log file. This issue will "
@@ -96,8 +95,8 @@ def cluster_issues(system: SystemTables) -> FindIssues:
         text = "The cluster has no leader: writes fail, and reads may be outdated."
         if missing:
             text += f" A majority of its voters is needed. Unreachable: {', '.join(server.name for server in missing)}."
-        yield Issue(
-            LEADERLESS, "", True, text, {"not_reached": [server.identifier(identifier_format) for server in missing]}
+        yield Issue.critical(
+            LEADERLESS, "", text, {"not_reached": [server.identifier(identifier_format) for server in missing]}
         )
 
     return find

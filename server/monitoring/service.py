@@ -128,7 +128,7 @@ def disk_issues(cluster: Cluster) -> Iterator[Issue]:
         text = (
             f"Its disk is nearly full: {format_size(status.free_bytes)} are free. Free some space, or enlarge the disk."
         )
-        yield Issue("disk_nearly_full", "", True, text, {"free_bytes": status.free_bytes})
+        yield Issue.critical("disk_nearly_full", "", text, {"free_bytes": status.free_bytes})
 
 
 def _issues_of_servers(

@@ -27,7 +27,7 @@ class ServerConfirmation:
         if self._channel.send(MessageKind.CONFIRM, number):
             self._waiting[number] = done
         else:
-            done(False)
+            done(False)  # noqa: FBT003
 
     def has_known_leader(self) -> bool:
         """A server passes new connections to its readers only while it leads."""

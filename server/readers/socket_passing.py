@@ -27,7 +27,7 @@ class SocketPassing:
 
     def __init__(self, end: socket.socket) -> None:
         self._end = end
-        end.setblocking(False)
+        end.setblocking(False)  # noqa: FBT003
         self.fileno = end.fileno
         self.close = end.close
 

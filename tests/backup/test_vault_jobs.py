@@ -215,7 +215,7 @@ def filled(tmp_path, directory, label):
 def test_held_backup_is_deleted_only_after_its_release(directory, filled):
     first, second, third = image_names(directory)
     assert vault_jobs.hold(SetHolds(vault=filled, **TOOL, images=[first], held=True), Pipe()) == HoldReport(
-        [first], True
+        [first], held=True
     )
     with pytest.raises(StillRequired):
         vault_jobs.delete(DeleteImages(vault=filled, **TOOL, images=[first], **KEEP_ONE), Pipe())
@@ -224,7 +224,7 @@ def test_held_backup_is_deleted_only_after_its_release(directory, filled):
     assert image_names(directory) == [first, second, third]
     assert vault_jobs.expire(ExpireImages(vault=filled, **TOOL, **KEEP_ONE), Pipe()).images == [second]
     assert vault_jobs.hold(SetHolds(vault=filled, **TOOL, images=[first], held=False), Pipe()) == HoldReport(
-        [first], False
+        [first], held=False
     )
     for dry_run, left in ((True, [first, third]), (False, [third])):
         report = vault_jobs.delete(

@@ -80,7 +80,7 @@ def put_segment(vault: WritableVault, first: int, last: int) -> SliceName:
 
 def replace_stored(vault: WritableVault, name: str, stored: bytes) -> None:
     """Overwrites an object with any bytes, as another program could."""
-    vault._connection.run(lambda store: store.write(vault._path(name), stored, True))
+    vault._connection.run(lambda store: store.write(vault._path(name), stored, sync_directory=True))
 
 
 def corrupt_object(vault: WritableVault, name: str) -> None:

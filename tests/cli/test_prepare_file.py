@@ -81,7 +81,7 @@ def test_run_is_refused_before_anything_is_sent(read, text):
     with socket.create_server(("127.0.0.1", 0)) as server:
         with pytest.raises(BadSetting, match=r"^mask\.py:4: `\.run"):
             read(f"conn = r.connect('127.0.0.1', {server.getsockname()[1]}, timeout=1)\n{text}")
-        server.setblocking(False)
+        server.setblocking(False)  # noqa: FBT003
         with pytest.raises(BlockingIOError):
             server.accept()
     r.ast.Repl.clear()

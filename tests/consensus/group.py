@@ -423,7 +423,7 @@ class Group:
                 if getattr(member, queue):
                     self.print(f"> {member.config.member_id} {title}\n")
                     while getattr(member, queue):
-                        action(member, True)
+                        action(member, True)  # noqa: FBT003
                     busy = True
         return busy
 

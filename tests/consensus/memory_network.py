@@ -45,7 +45,7 @@ class Pipe:
         elif self.is_open and self.producer is not None:
             self.producer.resumeProducing()
 
-    def registerProducer(self, producer: Any, _streaming: bool) -> None:
+    def registerProducer(self, producer: Any, streaming: bool) -> None:
         self.producer = producer
 
     def getPeer(self) -> SimpleNamespace:

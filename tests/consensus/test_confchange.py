@@ -100,7 +100,7 @@ def test_joint_change_equals_sequential_changes(changes: list[MemberChange]) -> 
             elif each.kind is ChangeKind.ADD_LEARNER:
                 learners.add(each.member_id)
     with suppress(BadConfChange):
-        joint = tracker.switched(*enter_joint(tracker, 10, changes, True))
+        joint = tracker.switched(*enter_joint(tracker, 10, changes, auto_leave=True))
         membership, _ = leave_joint(joint, 10)
         assert (set(membership.voters), set(membership.learners)) == (voters, learners)
 
@@ -109,7 +109,9 @@ def test_change_does_not_mutate_the_tracker() -> None:
     tracker = Tracker(10)
     tracker = tracker.switched(*simple(tracker, 1, [MemberChange(ChangeKind.ADD_VOTER, 1)]))
     membership, progress = tracker.membership, dict(tracker.progress)
-    enter_joint(tracker, 10, [MemberChange(ChangeKind.ADD_LEARNER, 1), MemberChange(ChangeKind.ADD_VOTER, 2)], True)
+    enter_joint(
+        tracker, 10, [MemberChange(ChangeKind.ADD_LEARNER, 1), MemberChange(ChangeKind.ADD_VOTER, 2)], auto_leave=True
+    )
     assert (tracker.membership, tracker.progress) == (membership, progress)
     assert not tracker.progress[1].is_learner
 

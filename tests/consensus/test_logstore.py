@@ -234,7 +234,7 @@ def test_unsaved_configuration_is_replayed_from_log(opened):
             for index in range(1, 9)
         ]
     )
-    started = ConfState((1, 2), (3,), (1,), (), True)
+    started = ConfState((1, 2), (3,), (1,), (), auto_leave=True)
     left, whole = ConfState((1, 2), (3,)), ConfState((1, 2, 3))
     for applied_index, state in ((2, ConfState((1,))), (3, started), (4, started), (5, left), (6, whole), (8, whole)):
         opened = opened.reopened(applied_index)

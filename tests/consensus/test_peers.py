@@ -687,7 +687,7 @@ def test_small_frame_waits_only_for_sliced_frame() -> None:
 
 
 def test_sliced_frame_needs_no_resume_on_unpaused_socket(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Pipe, "registerProducer", lambda *_: None)
+    monkeypatch.setattr(Pipe, "registerProducer", lambda *_, streaming: None)
     servers, sent = Servers(), [append(1, 2), append(1, 2, 2 * SLICE_BYTES), append(1, 2, 5)]
     servers.open()
     servers.wires.let_pass(2 * LIMITS.ping_timeout_s, step=0.5)

@@ -146,8 +146,8 @@ def test_unsynced_entries_are_not_applied() -> None:
     log = log_of(1, 1)
     log.append([Entry(3, 1), Entry(4, 1)])
     log.commit_to(4)
-    assert [entry.index for entry in log.next_committed(False)] == [1, 2]
-    assert [entry.index for entry in log.next_committed(True)] == [1, 2, 3, 4]
+    assert [entry.index for entry in log.next_committed(allow_unstable=False)] == [1, 2]
+    assert [entry.index for entry in log.next_committed(allow_unstable=True)] == [1, 2, 3, 4]
 
 
 def test_a_commit_beyond_the_end_is_corruption() -> None:
@@ -174,12 +174,12 @@ def test_applying_is_limited_by_bytes() -> None:
     log = RaftLog(storage, max_applying_bytes=50)
     log.commit_to(5)
     batches = []
-    while log.has_next_committed(True):
-        entries = log.next_committed(True)
+    while log.has_next_committed(allow_unstable=True):
+        entries = log.next_committed(allow_unstable=True)
         size = entries_bytes(entries)
-        log.accept_applying(entries[-1].index, size, True)
+        log.accept_applying(entries[-1].index, size, allow_unstable=True)
         assert log.applying_paused or entries[-1].index == 5
-        assert not log.next_committed(True) or not log.applying_paused
+        assert not log.next_committed(allow_unstable=True) or not log.applying_paused
         log.applied_to(entries[-1].index, size)
         batches.append(len(entries))
     assert batches == [2, 2, 1]
@@ -191,12 +191,12 @@ def test_unapplied_handed_out_entries_count_towards_limit() -> None:
     log, handed_out = RaftLog(storage, max_applying_bytes=50), list[int]()
     for index in range(1, 11):
         log.commit_to(index)
-        for entry in log.next_committed(True):
-            log.accept_applying(entry.index, entries_bytes([entry]), True)
+        for entry in log.next_committed(allow_unstable=True):
+            log.accept_applying(entry.index, entries_bytes([entry]), allow_unstable=True)
             handed_out.append(entry.index)
     assert handed_out == [1, 2, 3]
     log.applied_to(2, 44)
-    assert [entry.index for entry in log.next_committed(True)] == [4]
+    assert [entry.index for entry in log.next_committed(allow_unstable=True)] == [4]
 
 
 @pytest.mark.parametrize(
@@ -208,7 +208,7 @@ def test_stale_sync_does_not_make_entry_appliable(index: int, raft_term: int, sy
     log.append(fresh)
     log.commit_to(4)
     log.stable_to(index, raft_term)
-    assert (log.appliable_index(False), log.next_unstable()) == (synced, fresh[synced - 2 :])
+    assert (log.appliable_index(allow_unstable=False), log.next_unstable()) == (synced, fresh[synced - 2 :])
 
 
 @pytest.mark.parametrize("first", range(1, 8))
@@ -240,7 +240,11 @@ def test_snapshot_replaces_unstable_entries() -> None:
         assert (log.next_snapshot(), log.next_unstable(), log.committed) == (Snapshot(index, 3), [], index)
     log.append([Entry(21, 3)])
     log.stable_snapshot_to(10)
-    assert (log.first_index(), log.read_from(21, 1 << 20), log.next_committed(True)) == (21, [Entry(21, 3)], [])
+    assert (log.first_index(), log.read_from(21, 1 << 20), log.next_committed(allow_unstable=True)) == (
+        21,
+        [Entry(21, 3)],
+        [],
+    )
     log.storage.apply_snapshot(Snapshot(20, 3))  # type: ignore[attr-defined]
     for _ in range(2):
         log.stable_snapshot_to(20)
@@ -270,6 +274,6 @@ def test_applied_index_is_monotonic() -> None:
     log.commit_to(3)
     for _ in range(2):
         log.applied_to(2, 0)
-    assert log.next_committed(False) == [Entry(3, 1)]
+    assert log.next_committed(allow_unstable=False) == [Entry(3, 1)]
     with pytest.raises(Corrupt, match="2 to 3"):
         log.applied_to(1, 0)

@@ -124,14 +124,14 @@ def test_both_halves_of_a_joint_configuration_commit_and_lease() -> None:
 
 def test_both_halves_vote() -> None:
     tracker = group({1, 2}, {3, 4})
-    assert [tracker.record_vote(member, True) for member in (1, 2, 3, 4)] == [Vote.PENDING] * 3 + [Vote.WON]
+    assert [tracker.record_vote(member, granted=True) for member in (1, 2, 3, 4)] == [Vote.PENDING] * 3 + [Vote.WON]
 
 
 def test_a_second_vote_of_a_member_does_not_count() -> None:
     tracker = group({1, 2, 3})
-    tracker.record_vote(1, False)
-    assert tracker.record_vote(1, True) is Vote.PENDING
-    assert tracker.record_vote(2, False) is Vote.LOST
+    tracker.record_vote(1, granted=False)
+    assert tracker.record_vote(1, granted=True) is Vote.PENDING
+    assert tracker.record_vote(2, granted=False) is Vote.LOST
 
 
 def test_active_quorum_needs_both_halves() -> None:

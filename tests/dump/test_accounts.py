@@ -80,7 +80,10 @@ def test_grants_on_dropped_objects_are_skipped() -> None:
         {"user": "ann", "database": "store", "table": "sales", "permissions": {"read": True}},
     ]
     manifest = DumpManifest({}, [{"id": "ann", "password": False}], rows)
-    assert restore_accounts(session, manifest, Renames.parse([]), False, output.append, warned.append) == 1
+    assert (
+        restore_accounts(session, manifest, Renames.parse([]), force=False, notify=output.append, warn=warned.append)
+        == 1
+    )
     assert warned == []
     assert ["__deleted_database__" in output[0], "store.gone" in output[1], len(output)] == [True, True, 2]
     assert [json.loads(recorded)[0] for recorded in session.queries[1:]] == [188]
@@ -167,7 +170,12 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     rows.append({"user": "ann", "permissions": {"read": False}, "database": "old", "table": "orders"})
     renames = Renames.parse(["old=shop", "old.moved=logs.lines"])
     session = DriverSession(server.target)
-    assert restore_accounts(session, DumpManifest({}, users, rows), renames, False, output.append, output.append) == 1
+    assert (
+        restore_accounts(
+            session, DumpManifest({}, users, rows), renames, force=False, notify=output.append, warn=output.append
+        )
+        == 1
+    )
     granted = SYSTEM.table("permissions").filter(r.row["permissions"]["write"] & (r.row["user"] != "admin"))
     assert sorted((row["user"], row.get("database", ""), row.get("table", "")) for row in server.run(granted)) == [
         ("bob", "", ""),
@@ -191,7 +199,10 @@ def test_invalid_credentials_give_random_password_and_one_warning() -> None:
         manifest = DumpManifest({}, [{"id": "ann", "password": True, "credentials": credentials}])
         before = server.accounts()[1]
         assert (
-            restore_accounts(DriverSession(server.target), manifest, Renames.parse([]), True, print, warned.append) == 1
+            restore_accounts(
+                DriverSession(server.target), manifest, Renames.parse([]), force=True, notify=print, warn=warned.append
+            )
+            == 1
         )
         assert warned == [f"{why} the password of `ann`; it has a random one now."]
         assert server.accounts()[0] == [{"id": "ann", "password": True}] and server.accounts()[1] != before

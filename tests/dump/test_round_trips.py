@@ -569,7 +569,10 @@ def test_user_is_restored_without_rejected_limits(server):
     warnings, session = [], DriverSession(ConnectionParams("127.0.0.1", server.port))
     users = [{"id": "eve", "password": False, "max_connections": 0}, {"id": "", "password": False}]
     assert (
-        restore_accounts(session, DumpManifest({}, users), Renames.parse(()), True, pytest.fail, warnings.append) == 1
+        restore_accounts(
+            session, DumpManifest({}, users), Renames.parse(()), force=True, notify=pytest.fail, warn=warnings.append
+        )
+        == 1
     )
     session.close()
     assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}

@@ -139,7 +139,7 @@ def test_each_table_is_synced_and_counted(is_new, read, written, why):
     server = FakeServer()
     server.make_table("u", [])
     server.make_table("t", [{"id": 1}, {"id": 2}])
-    tables = [LoadedTable(U, "id", True), LoadedTable(T, "id", is_new, rows_read=read, rows_written=written)]
+    tables = [LoadedTable(U, "id", is_new=True), LoadedTable(T, "id", is_new, rows_read=read, rows_written=written)]
     if why is None:
         check_counts(DriverSession(server.target), tables)
         assert server.kinds().count("Sync") == 2

@@ -283,7 +283,7 @@ def handshake(directory):
         for part in halves(data):
             events = handshake.receive(part)
             if any(isinstance(event, CheckKey) for event in events):
-                events = handshake.key_checked(True)
+                events = handshake.key_checked(is_valid=True)
             if any(isinstance(event, HandshakeDone | HandshakeFailed) for event in events):
                 return
 
@@ -449,8 +449,10 @@ def http_headers(directory):
         login = UserDirectory(users.get, b"secret", lambda: 0.0)
         logins = SimpleNamespace(refusal=lambda user: None)
         clients = SimpleNamespace(login=login, logins=logins, timers=None, random_bytes=bytes, seconds=float)
-        gate = WebLogin(clients, frozenset({"db"}), True, frozenset({"*.example.org"}))
-        gate.user(RequestCredentials(gate.origin(request), header(request, "authorization"), None, None, True))
+        gate = WebLogin(clients, frozenset({"db"}), is_public=True, configured_names=frozenset({"*.example.org"}))
+        gate.user(
+            RequestCredentials(gate.origin(request), header(request, "authorization"), None, None, may_change=True)
+        )
 
     seeds = [
         b"host:[::1]:8080\norigin:http://[::1]:8080\nauthorization:Basic " + base64.b64encode(b"admin:secret"),

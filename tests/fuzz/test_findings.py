@@ -137,7 +137,9 @@ def test_link_header_is_encoded_once():
             return super().encode(*arguments)
 
     line = Counted(",".join(f'</é{number}>; rel="{number}"' for number in range(100)))
-    assert parse_headers(HttpResponse(200, [("Link", line)], b"", "", []), True)["link"]['rel="99"'] == "/é99"
+    assert (
+        parse_headers(HttpResponse(200, [("Link", line)], b"", "", []), needs_links=True)["link"]['rel="99"'] == "/é99"
+    )
     assert Counted.encodings == 1
 
 

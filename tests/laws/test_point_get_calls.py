@@ -53,7 +53,7 @@ class Driver:
         self.wire = Wire()
         self.connection = Connection(assembly.clients)
         self.connection.connected(self.wire, ("127.0.0.1", 1))
-        self.connection._begin_session(HandshakeDone(user, False, b""))
+        self.connection._begin_session(HandshakeDone(user, one_at_a_time=False, rest=b""))
 
     def answer(self):
         (data,) = self.wire.written

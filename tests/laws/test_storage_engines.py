@@ -156,7 +156,7 @@ class Engines(RuleBasedStateMachine):
             assert everything(one) == everything(other)
         for one, other in self.views:
             assert one.applied_index == other.applied_index
-            assert one.scan_chunk(b"r0", b"r1", 9, True) == other.scan_chunk(b"r0", b"r1", 9, True)
+            assert one.scan_chunk(b"r0", b"r1", 9, reverse=True) == other.scan_chunk(b"r0", b"r1", 9, reverse=True)
             assert one.get(b"r001") == other.get(b"r001")
 
     @invariant()

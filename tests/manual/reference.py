@@ -151,33 +151,33 @@ def system_tables(tables):
         others. The primary key is `id`, except in {other_keys}.""",
         "## RethinkDB's tables",
         "These follow RethinkDB, with a few [differences](differences.md).",
-        listing(True, "granted"),
+        listing(is_listed=True, access="granted"),
         "## Additional tables",
         "`table_list()` omits these, because monitoring tools compare its result with RethinkDB's.",
-        listing(False, "granted"),
+        listing(is_listed=False, access="granted"),
         "Any user can use the following tables. The user's permissions determine what they return and accept.",
-        listing(False, "open"),
+        listing(is_listed=False, access="open"),
         "Only `admin` can use the rest.",
-        listing(False, "admin"),
+        listing(is_listed=False, access="admin"),
     )
 
 
 def issue_severities():
-    """Maps each issue type to its possible severities, from the calls of Issue(type, about, is_critical, ...)."""
+    """Maps each issue type to its possible severities, from the calls that create issues."""
+    severities = {"Issue.critical": {"critical"}, "Issue.warning": {"warning"}, "Issue": {"critical", "warning"}}
     found = {}
-    for module, tree in sources_with("Issue("):
+    for module, tree in sources_with("import Issue"):
         for node in ast.walk(tree):
-            if not (isinstance(node, ast.Call) and ast.unparse(node.func) == "Issue" and len(node.args) > 2):
+            if not (isinstance(node, ast.Call) and ast.unparse(node.func) in severities and len(node.args) > 2):
                 continue
-            kind, _, critical = node.args[:3]
+            kind = node.args[0]
             if not isinstance(kind, ast.Name):
                 name = ast.unparse(kind).removeprefix("f").strip("'")
             elif kind.id.isupper():
                 name = getattr(import_module(module), kind.id)
             else:
                 continue  # a copy of another issue
-            values = [critical.value] if isinstance(critical, ast.Constant) else [False, True]
-            found.setdefault(name, set()).update("critical" if value else "warning" for value in values)
+            found.setdefault(name, set()).update(severities[ast.unparse(node.func)])
     return found
 
 

@@ -56,7 +56,7 @@ def test_null_key_raises_non_existence():
 def test_equal_times_and_zeros_share_a_key():
     assert primary_key_bytes(make_time(1, "+05:00")) == primary_key_bytes(make_time(1))
     assert primary_key_bytes(-0.0) == primary_key_bytes(0)
-    assert primary_key_bytes(1) != primary_key_bytes(True)
+    assert primary_key_bytes(1) != primary_key_bytes(True)  # noqa: FBT003
 
 
 def test_index_keys_may_be_long_and_hold_nulls():

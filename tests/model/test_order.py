@@ -50,5 +50,5 @@ def test_every_pair_is_in_order():
 def test_equal_but_not_identical():
     assert equal(1, 1.0) and equal(0, -0.0)
     assert equal(make_time(1, "+01:00"), make_time(1))
-    assert not equal(1, True) and not equal([0], [False]) and not equal({"a": 1}, {"a": True})
-    assert hashable_key(1) != hashable_key(True) and hashable_key("a") != hashable_key(["a"])
+    assert not equal(1, True) and not equal([0], [False]) and not equal({"a": 1}, {"a": True})  # noqa: FBT003
+    assert hashable_key(1) != hashable_key(True) and hashable_key("a") != hashable_key(["a"])  # noqa: FBT003

@@ -28,7 +28,7 @@ def test_field_returns_to_its_value_at_the_last_insertion(earlier, rows):
 def test_value_may_not_divide_an_atomic_query():
     builders = [HistoryBuilder(text({"a": 5}), (), WriteSelection(("a",), b"0")) for _ in range(2)]
     for position, (builder, balance) in enumerate(zip(builders, (0, 10), strict=True), 1):
-        builder.add(text({"a": balance}), position, True, unit="7")
+        builder.add(text({"a": balance}), position, is_target=True, unit="7")
     with pytest.raises(BadSetting, match="Query 7 is atomic"):
         undo_units([one.history for one in builders], (), (), (), lambda: None, fields=ONLY_A)
 

@@ -44,7 +44,11 @@ class DropStatement(Operator):
             target, sign = statement.children[:2]
             return target.type == "atom_expr" or (sign.type == "operator" and sign.value != "=")
         is_call = statement.type == "atom_expr" and statement.children[-1].get_code().startswith("(")
-        return is_call or statement.type in ("raise_stmt", "del_stmt") or statement.get_code(False) == "return"
+        return (
+            is_call
+            or statement.type in ("raise_stmt", "del_stmt")
+            or statement.get_code(include_prefix=False) == "return"
+        )
 
     @classmethod
     def examples(cls) -> Iterable[Example]:
@@ -64,7 +68,7 @@ class DropCondition(Operator):
                 yield side.start_pos, side.end_pos
 
     def mutate(self, node: Any, index: int) -> Any:
-        sides = [side.get_code(False) for side in node.children[::2]]
+        sides = [side.get_code(include_prefix=False) for side in node.children[::2]]
         del sides[index]
         return _replaced(node, f" {node.children[1].value} ".join(sides))
 
@@ -85,13 +89,13 @@ class SwapArguments(Operator):
             plain = all(each.type != "argument" for each in (first, second))
             if (
                 plain
-                and node.parent.get_previous_sibling().get_code(False) not in _OTHER_END
-                and first.get_code(False) != second.get_code(False)
+                and node.parent.get_previous_sibling().get_code(include_prefix=False) not in _OTHER_END
+                and first.get_code(include_prefix=False) != second.get_code(include_prefix=False)
             ):
                 yield first.start_pos, second.end_pos
 
     def mutate(self, node: Any, index: int) -> Any:
-        first, second = (node.children[at].get_code(False) for at in (0, 2))
+        first, second = (node.children[at].get_code(include_prefix=False) for at in (0, 2))
         node.children[0], node.children[2] = _replaced(node.children[0], second), _replaced(node.children[2], first)
         return node
 

@@ -65,7 +65,7 @@ class _Loader(SourceFileLoader):
 def _noted(statement: ast.stmt) -> Iterator[ast.stmt]:
     if not (isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant)):  # docstrings stay first
         place = ast.Subscript(ast.Name(_NOTES, ast.Load()), ast.Constant(statement.lineno), ast.Store())
-        yield ast.copy_location(ast.Assign([place], ast.Constant(True)), statement)
+        yield ast.copy_location(ast.Assign([place], ast.Constant(value=True)), statement)
     yield statement
 
 

@@ -25,7 +25,7 @@ class Port:
     def __init__(self):
         self.loop = uvloop.new_event_loop()
         listening = socket.create_server(("127.0.0.1", 0))
-        listening.setblocking(False)
+        listening.setblocking(False)  # noqa: FBT003
         self.address = listening.getsockname()
         self.acceptor = Acceptor(self.loop, Greeting, self.serve)
         self.acceptor.add(listening)
@@ -70,28 +70,28 @@ def test_accept_mode_can_be_switched():
     with Port() as port:
         assert port.call() == "one by one"
         for _ in range(2):
-            port.use_loop_server(True)
+            port.use_loop_server(enabled=True)
             assert port.call() == port.call() == "by the loop"
-            port.use_loop_server(False)
+            port.use_loop_server(enabled=False)
             assert port.call() == "one by one"
 
 
 @in_thread
 def test_switching_modes_cancels_the_stall_check():
     with Port() as port:
-        port.use_loop_server(True)
+        port.use_loop_server(enabled=True)
         first = port.acceptor._stall_check_timer
-        port.use_loop_server(False)
-        port.use_loop_server(True)
+        port.use_loop_server(enabled=False)
+        port.use_loop_server(enabled=True)
         assert first.cancelled() and not port.acceptor._stall_check_timer.cancelled()
 
 
 @in_thread
 def test_added_socket_uses_the_loop_server():
     with Port() as port:
-        port.use_loop_server(True)
+        port.use_loop_server(enabled=True)
         second = socket.create_server(("127.0.0.1", 0))
-        second.setblocking(False)
+        second.setblocking(False)  # noqa: FBT003
         port.address = second.getsockname()
         port.acceptor.add(second)
         port.run_iteration()
@@ -101,7 +101,7 @@ def test_added_socket_uses_the_loop_server():
 @in_thread
 def test_stalled_loop_server_falls_back_to_explicit_accepts(caplog):
     with Port() as port:
-        port.use_loop_server(True)
+        port.use_loop_server(enabled=True)
         port.acceptor._check_for_stall()
         [server] = port.acceptor._servers.values()
         server.close()  # as the loop does after an error
@@ -133,7 +133,7 @@ def test_connections_are_refused_while_descriptors_are_exhausted(monkeypatch, is
 @in_thread
 def test_stopped_acceptor_refuses_connections():
     with Port() as port:
-        port.use_loop_server(True)
+        port.use_loop_server(enabled=True)
         port.acceptor.stop()
         port.run_iteration()
         with pytest.raises(ConnectionRefusedError):

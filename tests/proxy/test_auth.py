@@ -142,7 +142,7 @@ def test_delay_doubles_after_the_free_attempts():
     throttle = LoginThrottle(clock)
     waits = []
     for _ in range(20):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
         waits.append(throttle.wait_s("10.0.0.1", "admin"))
     assert waits[:4] == [0.0] * 4
     assert waits[4:7] == [0.25, 0.5, 1.0]
@@ -150,7 +150,7 @@ def test_delay_doubles_after_the_free_attempts():
     clock.now += 60.0
     assert throttle.wait_s("10.0.0.1", "admin") == 0.0
     clock.now += 20 * LoginThrottle.PAIR[2]
-    throttle.record_attempt("10.0.0.1", "admin", False)
+    throttle.record_attempt("10.0.0.1", "admin", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") == 0.0
 
 
@@ -159,7 +159,7 @@ def test_each_failure_expires_once():
     clock = Clock()
     throttle = LoginThrottle(clock)
     for _ in range(500):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
         clock.now += LoginThrottle.PAIR[2] / 2
     assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.PAIR[1] - LoginThrottle.PAIR[2] / 2
 
@@ -169,7 +169,7 @@ def test_delayed_attempts_are_queued():
     throttle = LoginThrottle(clock)
     assert throttle.queue_attempt("10.0.0.1", "admin") == 0.0
     for _ in range(5):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
     assert [throttle.queue_attempt("10.0.0.1", "admin") for _ in range(3)] == [0.25, 0.5, 0.75]
     assert throttle.queue_attempt("10.0.0.1", "other") == 0.0
     clock.now += 1.0
@@ -180,7 +180,7 @@ def test_old_failures_of_a_shared_address_expire():
     clock = Clock()
     throttle = LoginThrottle(clock)
     for number in range(1000):
-        throttle.record_attempt("10.0.0.1", f"user{number % 300}", False)
+        throttle.record_attempt("10.0.0.1", f"user{number % 300}", success=False)
         clock.now += 6.0
     assert throttle.wait_s("10.0.0.1", "somebody else") == 0.0
 
@@ -188,29 +188,29 @@ def test_old_failures_of_a_shared_address_expire():
 def test_successful_logins_cause_no_delay():
     throttle = LoginThrottle(Clock())
     for _ in range(200):
-        throttle.record_attempt("10.0.0.1", "admin", True)
+        throttle.record_attempt("10.0.0.1", "admin", success=True)
     assert [throttle.wait_s(address, "admin") for address in ("10.0.0.1", "10.0.0.2")] == [0.0, 0.0]
 
 
 def test_success_clears_failures():
     throttle = LoginThrottle(Clock())
     for _ in range(4):
-        throttle.record_attempt("10.0.0.1", "admin", False)
-    throttle.record_attempt("10.0.0.1", "admin", True)
-    throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
+    throttle.record_attempt("10.0.0.1", "admin", success=True)
+    throttle.record_attempt("10.0.0.1", "admin", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") == 0.0
 
 
 def test_address_delay_applies_only_to_failing_users():
     throttle = LoginThrottle(Clock())
     for number in range(40):
-        throttle.record_attempt("10.0.0.1", f"user{number % 10}", False)
-        throttle.record_attempt("10.0.0.1", "mallory", True)
+        throttle.record_attempt("10.0.0.1", f"user{number % 10}", success=False)
+        throttle.record_attempt("10.0.0.1", "mallory", success=True)
     assert throttle.wait_s("10.0.0.1", "user3") > 0
     assert [throttle.wait_s("10.0.0.1", user) for user in ("mallory", "good", "admin")] == [0.0] * 3
     for _ in range(LoginThrottle.FAILURES_BEFORE_ADDRESS_DELAY):
         assert throttle.wait_s("10.0.0.1", "good") == 0.0
-        throttle.record_attempt("10.0.0.1", "good", False)
+        throttle.record_attempt("10.0.0.1", "good", success=False)
     assert throttle.wait_s("10.0.0.1", "good") > 0
     assert throttle.wait_s("10.0.0.2", "user3") == 0.0
 
@@ -219,19 +219,19 @@ def test_active_address_stays_trusted(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
     throttle = LoginThrottle(Clock())
     for number in range(200):
-        throttle.record_attempt("10.0.0.1", "app", True)
-        throttle.record_attempt(f"10.0.1.{number}", "app", True)
+        throttle.record_attempt("10.0.0.1", "app", success=True)
+        throttle.record_attempt(f"10.0.1.{number}", "app", success=True)
     for _ in range(100):
-        throttle.record_attempt("10.0.0.2", "app", False)
+        throttle.record_attempt("10.0.0.2", "app", success=False)
     assert throttle.wait_s("10.0.0.1", "app") == 0.0
 
 
 def test_stale_password_does_not_lock_out_a_trusted_address():
     clock = Clock()
     throttle = LoginThrottle(clock)
-    throttle.record_attempt("10.0.0.1", "app", True)
+    throttle.record_attempt("10.0.0.1", "app", success=True)
     for _ in range(1000):
-        throttle.record_attempt("10.0.0.1", "app", False)
+        throttle.record_attempt("10.0.0.1", "app", success=False)
         assert throttle.wait_s("10.0.0.1", "app") <= 0.5
         clock.now += 0.2
     assert sum(throttle.queue_attempt("10.0.0.1", "app") > 2.0 for _ in range(6)) == 0
@@ -241,17 +241,17 @@ def test_random_names_do_not_evict_a_targeted_user(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 100)
     throttle = LoginThrottle(Clock())
     for _ in range(8):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
     for number in range(1000):
-        throttle.record_attempt("10.0.0.1", f"none{number}", False)
+        throttle.record_attempt("10.0.0.1", f"none{number}", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") > 1.0
 
 
 def test_other_addresses_cannot_lock_out_a_trusted_one():
     throttle = LoginThrottle(Clock())
-    throttle.record_attempt("10.0.0.9", "admin", True)
+    throttle.record_attempt("10.0.0.9", "admin", success=True)
     for number in range(60):
-        throttle.record_attempt(f"10.0.1.{number}", "admin", False)
+        throttle.record_attempt(f"10.0.1.{number}", "admin", success=False)
     assert throttle.wait_s("10.0.0.9", "admin") == 0.0
     assert 0.0 < throttle.wait_s("10.0.0.8", "admin") <= 2.0
 
@@ -260,12 +260,12 @@ def test_throttle_state_is_bounded(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "MAX_ENTRIES", 50)
     throttle = LoginThrottle(Clock())
     for number in range(500):
-        throttle.record_attempt(f"a{number}", "x", False)
-        throttle.record_attempt(f"a{number}", "y", True)
+        throttle.record_attempt(f"a{number}", "x", success=False)
+        throttle.record_attempt(f"a{number}", "y", success=True)
     assert len(throttle._failures) == 50
     assert len(throttle._trusted) == 50
     for _ in range(100):
-        throttle.record_attempt("a", "y", False)
+        throttle.record_attempt("a", "y", success=False)
     assert throttle.wait_s("a499", "y") == 0.0, "where a user was last is known"
     assert throttle.wait_s("a0", "y") > 0.0
 
@@ -274,7 +274,7 @@ def test_throttle_state_is_bounded(monkeypatch):
 def test_directory_refuses_throttled_attempts(failures, refused):
     users = directory()
     for _ in range(failures):
-        users.record_attempt("a", "admin", False)
+        users.record_attempt("a", "admin", success=False)
     assert (users.refusal("a", "admin") is not None) == refused
     if refused:
         assert users.refusal("a", "admin") == "Too many failed logins; try again in 0.2 seconds."
@@ -308,20 +308,20 @@ def test_failure_expires_after_its_decay_time(passed_s, wait_s):
     clock = Clock()
     throttle = LoginThrottle(clock)
     for _ in range(4):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
     clock.now += passed_s
-    throttle.record_attempt("10.0.0.1", "admin", False)
+    throttle.record_attempt("10.0.0.1", "admin", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") == wait_s
 
 
 def test_idle_time_adds_no_free_attempts():
     clock = Clock()
     throttle = LoginThrottle(clock)
-    throttle.record_attempt("10.0.0.1", "admin", False)
+    throttle.record_attempt("10.0.0.1", "admin", success=False)
     clock.now += 100 * LoginThrottle.PAIR[2]
     for _ in range(LoginThrottle.PAIR[0]):
         assert throttle.wait_s("10.0.0.1", "admin") == 0.0
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S
 
 
@@ -330,7 +330,7 @@ def test_recent_failures_survive_eviction(monkeypatch):
     monkeypatch.setattr(LoginThrottle, "EVICTION_SAMPLE", 2)
     throttle = LoginThrottle(Clock())
     for number in range(LoginThrottle.PAIR[0]):
-        throttle.record_attempt("10.0.0.1", "admin", False)
+        throttle.record_attempt("10.0.0.1", "admin", success=False)
         for _ in range(10):
-            throttle.record_attempt(f"10.0.1.{number}", f"user{number}", False)
+            throttle.record_attempt(f"10.0.1.{number}", f"user{number}", success=False)
     assert throttle.wait_s("10.0.0.1", "admin") == LoginThrottle.INITIAL_DELAY_S

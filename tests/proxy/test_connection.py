@@ -337,7 +337,7 @@ def test_handshake_timeout(world):
 def test_throttled_login_pauses_reading(world):
     w = world()
     for _ in range(5):
-        w.clients.login.record_attempt("10.0.0.7", "admin", False)
+        w.clients.login.record_attempt("10.0.0.7", "admin", success=False)
     held, wire = w.connect(log_in=b"")
     gone, _ = w.connect(log_in=b"")
     for connection in (held, gone):
@@ -394,7 +394,9 @@ def test_one_user_cannot_take_all_connections(world):
     def log_in(user):
         refusal = w.clients.users.refusal(user)
         if refusal is None:
-            Connection(w.clients, HandoffState(Login(user), False)).connected(FakeTransport(), ("10.0.0.7", 4711))
+            Connection(w.clients, HandoffState(Login(user), one_at_a_time=False)).connected(
+                FakeTransport(), ("10.0.0.7", 4711)
+            )
         return refusal
 
     while (refusal := log_in("greedy")) is None:
@@ -412,7 +414,7 @@ def test_one_user_cannot_take_all_connections(world):
 def test_per_user_connection_limit(world):
     limits = {"bob": new_user(max_connections=1)}
     w = world(limits_of=limits.get)
-    connection = Connection(w.clients, HandoffState(Login("bob"), False))
+    connection = Connection(w.clients, HandoffState(Login("bob"), one_at_a_time=False))
     connection.connected(FakeTransport(), ("10.0.0.7", 4711))
     assert "max_connections" in w.clients.users.refusal("bob")
     assert w.clients.users.refusal("admin") is None
@@ -461,7 +463,7 @@ def test_connections_are_listed_closed_and_end_with_their_user(world, frame):
     assert not w.clients.users.close("another")
     assert w.clients.users.close(row.connection_id)
     assert wire.is_closed
-    bob, bobs = Connection(w.clients, HandoffState(Login("bob"), False)), FakeTransport()
+    bob, bobs = Connection(w.clients, HandoffState(Login("bob"), one_at_a_time=False)), FakeTransport()
     bob.connected(bobs, ("10.0.0.7", 4711))
     w.clients.users.check_logins("ann")
     assert not bobs.is_closed
@@ -961,7 +963,7 @@ def test_connection_resumes_after_handoff(movable, world, frame):
     w, connection, wire, send, sent = movable
     connection.data_received(frame(1, b"[1,5]"))
     assert connection.move(send)
-    assert sent == [(7, HandoffState(Login("admin"), False))]
+    assert sent == [(7, HandoffState(Login("admin"), one_at_a_time=False))]
     assert (wire.is_aborted, w.clients.connections) == (True, {})
     other = world()
     resumed, same_wire = Connection(other.clients, sent[0][1]), FakeTransport()
@@ -997,7 +999,7 @@ def test_returned_connection_opens_its_feed_without_another_handoff(movable, wor
     _, _, _, send, sent = movable
     w = world()
     w.clients.feed_target = lambda: send
-    state = HandoffState(Login("admin"), False, rest=frame(1, b"[1,[152,[]]]"), is_pinned=is_pinned)
+    state = HandoffState(Login("admin"), one_at_a_time=False, rest=frame(1, b"[1,[152,[]]]"), is_pinned=is_pinned)
     Connection(w.clients, state).connected(FakeSocketTransport(), ("10.0.0.7", 4711))
     assert (len(w.evaluator.contexts), len(sent)) == ((1, 0) if is_pinned else (0, 1))
 
@@ -1014,7 +1016,7 @@ def test_unauthenticated_connection_is_not_handed_off(world, movable):
 def test_handoff_to_a_draining_server_closes_the_connection(world):
     w = world()
     w.clients.drain(10.0)
-    connection, wire = Connection(w.clients, HandoffState(Login("admin"), False)), FakeTransport()
+    connection, wire = Connection(w.clients, HandoffState(Login("admin"), one_at_a_time=False)), FakeTransport()
     connection.connected(wire, ("10.0.0.7", 4711))
     assert wire.is_closed
 

@@ -120,7 +120,7 @@ def test_scram_attributes_in_any_order(password, code):
 def test_scram_with_the_right_password(user, password, wire_name):
     events, expected, _ = log_in(user, password, wire_name)
     assert sent_json(events[0]) == {"authentication": expected, "success": True}
-    assert events[1:] == [HandshakeDone(user, False, b"rest")]
+    assert events[1:] == [HandshakeDone(user, one_at_a_time=False, rest=b"rest")]
 
 
 @pytest.mark.parametrize(("user", "password"), [("admin", "x"), ("bob", "Secret"), ("nobody", ""), ("nobody", "x")])
@@ -257,13 +257,13 @@ def test_authorization_keys(magic, one_at_a_time):
         server, _ = handshake()
         events = server.receive(data[:cut]) + server.receive(data[cut:])
         assert events == [CheckKey("admin", b"key")]
-        assert server.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
+        assert server.key_checked(is_valid=True) == [b"SUCCESS\0", HandshakeDone("admin", one_at_a_time, b"rest")]
 
 
 def test_wrong_authorization_key():
     server, _ = handshake()
     server.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
-    events = server.key_checked(False)
+    events = server.key_checked(is_valid=False)
     assert events == [b"ERROR: Incorrect authorization key.\n\0", HandshakeFailed("Incorrect authorization key.")]
 
 
@@ -302,13 +302,13 @@ def test_unsupported_protocol_versions(data, error):
 def test_unsupported_wire_protocols(protocol, error):
     server, _ = handshake()
     server.receive(number(MAGIC_V0_4) + number(0) + number(protocol))
-    assert server.key_checked(True)[0] == error
+    assert server.key_checked(is_valid=True)[0] == error
 
 
 def after_failures(count, user="bob"):
     directory = UserDirectory(USERS.get, b"x", lambda: 0.0)
     for _ in range(count):
-        directory.record_attempt("127.0.0.1", user, False)
+        directory.record_attempt("127.0.0.1", user, success=False)
     return Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
 
 
@@ -330,7 +330,7 @@ def test_key_check_is_delayed_after_failures():
     server = after_failures(5, "admin")
     assert server.receive(number(MAGIC_V0_4) + number(1) + b"k" + number(WIRE_JSON)) == [DelayLogin(0.25)]
     assert server.resume_after_delay() == [CheckKey("admin", b"k")]
-    assert sent_bytes(server.key_checked(True)) == b"SUCCESS\0"
+    assert sent_bytes(server.key_checked(is_valid=True)) == b"SUCCESS\0"
 
 
 def test_login_is_refused_after_many_failures():
@@ -347,7 +347,7 @@ def test_login_is_refused_after_many_failures():
 def test_failures_are_recorded():
     _, _, directory = log_in("bob", "wrong")
     for _ in range(4):
-        directory.record_attempt("127.0.0.1", "bob", False)
+        directory.record_attempt("127.0.0.1", "bob", success=False)
     assert directory.refusal("127.0.0.1", "bob")
 
 
@@ -375,7 +375,7 @@ def test_connection_refusal_requires_a_valid_password():
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     old = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", refusal="{} may not".format)
     old.receive(number(MAGIC_V0_4) + number(0) + number(WIRE_JSON))
-    assert sent_bytes(old.key_checked(True)) == b"ERROR: admin may not\n\0"
+    assert sent_bytes(old.key_checked(is_valid=True)) == b"ERROR: admin may not\n\0"
 
 
 def test_upstream_login_is_delegated_with_its_input():
@@ -406,7 +406,7 @@ def test_wrong_keys_are_throttled():
         [event] = server.receive(number(MAGIC_V0_4) + number(1) + b"x" + number(WIRE_JSON))
         if isinstance(event, DelayLogin):
             assert server.resume_after_delay() == [CheckKey("admin", b"x")]
-        server.key_checked(False)
+        server.key_checked(is_valid=False)
     server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1")
     assert b"Too many failed logins" in sent_bytes(server.receive(number(MAGIC_V0_4) + number(1) + b"x"))
 
@@ -421,7 +421,10 @@ def test_challenge_has_both_nonces_and_signs_all_messages(client_first):
     assert server_first == f"r=abc{base64.b64encode(b'n' * 18).decode()},s={salt},i=2"
     proof, expected = final(server_first, password="secret", first_bare=client_first.split(",", 2)[2])
     reply, ready = server.receive(message(authentication=proof))
-    assert (sent_json(reply)["authentication"], ready) == (expected, HandshakeDone("bob", False, b""))
+    assert (sent_json(reply)["authentication"], ready) == (
+        expected,
+        HandshakeDone("bob", one_at_a_time=False, rest=b""),
+    )
     assert server.receive(message(authentication=proof)) == [], "the handshake is over"
 
 
@@ -440,7 +443,10 @@ def test_input_during_a_delay_does_not_advance():
     assert server.receive(number(WIRE_JSON)) == []
     assert server.resume_after_delay() == [CheckKey("admin", b"k")]
     assert server.receive(b"rest") == []
-    assert server.key_checked(True) == [b"SUCCESS\0", HandshakeDone("admin", False, b"rest")]
+    assert server.key_checked(is_valid=True) == [
+        b"SUCCESS\0",
+        HandshakeDone("admin", one_at_a_time=False, rest=b"rest"),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -449,7 +455,7 @@ def test_input_during_a_delay_does_not_advance():
 def test_delegated_login_is_throttled_and_delegated_once(failures, kinds):
     directory = UserDirectory(USERS.get, b"server secret", lambda: 0.0)
     for _ in range(failures):
-        directory.record_attempt("127.0.0.1", "bob", False)
+        directory.record_attempt("127.0.0.1", "bob", success=False)
     server = Handshake(directory, lambda size: b"n" * size, "127.0.0.1", is_upstream_user=lambda user: True)
     _, *events = server.receive(number(MAGIC_V1_0) + first("bob") + first("bob"))
     if isinstance(events[0], DelayLogin):
@@ -460,10 +466,10 @@ def test_delegated_login_is_throttled_and_delegated_once(failures, kinds):
 def test_successful_login_clears_failures():
     server, directory = handshake()
     for _ in range(4):
-        directory.record_attempt("127.0.0.1", "bob", False)
+        directory.record_attempt("127.0.0.1", "bob", success=False)
     server_first = sent_json(server.receive(number(MAGIC_V1_0) + first("bob"))[1])["authentication"]
     server.receive(message(authentication=final(server_first, "bob", "secret")[0]))
-    directory.record_attempt("127.0.0.1", "bob", False)
+    directory.record_attempt("127.0.0.1", "bob", success=False)
     assert directory.refusal("127.0.0.1", "bob") is None
 
 

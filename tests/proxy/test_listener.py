@@ -228,7 +228,7 @@ async def test_memory_is_bounded_when_a_client_does_not_read(serving, frame):
     server = await serving(limits=ClientLimits(write_high_bytes=200_000))
     text = "x" * 100_000
     sock = await in_thread(log_in, server.port)
-    sock.setblocking(False)
+    sock.setblocking(False)  # noqa: FBT003
     data = b"".join(frame(token, [1, text]) for token in range(3))
     sent = 0
     (member,) = server.clients.connections.values()
@@ -250,7 +250,7 @@ async def test_memory_is_bounded_when_a_client_does_not_read(serving, frame):
     assert await in_thread(receive_frame, other) == (1, b'{"t":1,"r":[5]}')
     other.close()
     answered = len(server.evaluator.contexts)
-    sock.setblocking(True)
+    sock.setblocking(True)  # noqa: FBT003
 
     def drain():
         sock.shutdown(socket.SHUT_WR)

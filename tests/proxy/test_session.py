@@ -43,7 +43,7 @@ class Driver:
 
     def feed(self, data):
         start = self.session.receive_start(data)
-        self.perform([Start(*start, False)] if start is not None else self.session.receive(data))
+        self.perform([Start(*start, noreply=False)] if start is not None else self.session.receive(data))
         self.process_held()
 
     def process_held(self):
@@ -118,7 +118,7 @@ def test_held_starts_run_in_order(driver, frame):
 
 def test_start_is_not_registered_before_adoption(driver, frame):
     session = driver().session
-    assert session.receive(frame(7, [1, 5])) == [Start(7, b"[1, 5]", False)]
+    assert session.receive(frame(7, [1, 5])) == [Start(7, b"[1, 5]", noreply=False)]
     assert session.queries == {}
     assert session.receive_start(frame(7, [1, 6])) == (7, b"[1, 6]")
 

@@ -248,7 +248,7 @@ class _Call:
     def give_up(self) -> None:
         """Times out, leaving the outcome unknown."""
         if self._then is not None:
-            self._client.learn(self._simulation.any_server(), True)
+            self._client.learn(self._simulation.any_server(), has_failed=True)
             self._operation.returned = inf
             self._end()
 

@@ -189,7 +189,7 @@ class Faults:
             return False
         server.disk.fails_sync = True
         if self._aftermath.random() < 0.5:
-            self._world.after(self._aftermath.uniform(0.05, 10.0), server.crash, True)
+            self._world.after(self._aftermath.uniform(0.05, 10.0), server.crash, True)  # noqa: FBT003
         return True
 
     def full_disk(self) -> bool:

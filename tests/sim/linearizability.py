@@ -217,7 +217,7 @@ class _Search:
         event, is_free = self._first(head)
         for _ in range(MAX_STEPS):
             if event is None:
-                return Verdict(True, [operations[each.number] for each, *_ in order])
+                return Verdict(is_linearizable=True, longest=[operations[each.number] for each, *_ in order])
             if event.match is not None:
                 fits, following, taken = self._following(event.number)
                 if fits and (taken, following) not in seen:
@@ -242,4 +242,4 @@ class _Search:
                 break
         rest = [operation for number, operation in enumerate(operations) if number not in set(longest)]
         stuck = sorted((each for each in rest if each.is_known), key=lambda each: each.returned)
-        return Verdict(False, [operations[number] for number in longest], stuck)
+        return Verdict(is_linearizable=False, longest=[operations[number] for number in longest], stuck=stuck)

@@ -356,7 +356,7 @@ class SimServer:
         if not allowed:
             self.world.fail(f"server {self.id} stops itself: {error!r}", error)
         self.world.log(f"server {self.id} stops itself: {type(error).__name__}")
-        self.world.after(0, self.crash, False)
+        self.world.after(0, self.crash, False)  # noqa: FBT003
 
     # -- the log writer
 
@@ -439,7 +439,7 @@ class SimServer:
         self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done)
 
     def refill(self, snapshot: Snapshot, done: Callable[[Exception | None], None]) -> None:
-        self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done, True)
+        self.clock.callLater(self.world.rng.uniform(0.001, 0.2), self._install, snapshot, done, True)  # noqa: FBT003
 
     def discard(self, snapshot: Snapshot) -> None:
         """A snapshot is only its message."""

@@ -118,11 +118,11 @@ class Simulation:
             return
         server.clock.arrive(f"member {message.sender}", server.node.on_message, message)
         if message.kind is Kind.SNAPSHOT:
-            self._report_snapshot(message, True)
+            self._report_snapshot(message, delivered=True)
 
     def _was_lost(self, message: Message) -> None:
         if message.kind is Kind.SNAPSHOT:
-            self._report_snapshot(message, False)
+            self._report_snapshot(message, delivered=False)
         elif message.kind is Kind.APPEND and self.world.chance(0.2):
             sender = self.servers[message.sender]
             sender.clock.callLater(self.world.rng.uniform(0, 0.1), self._report_unreachable, sender, message.to)
@@ -294,7 +294,7 @@ class Simulation:
         if leader is None:
             return
         waiting = set(self._histories)
-        client.learn(leader, False)
+        client.learn(leader, has_failed=False)
         for key in self._histories:
             client.send(Operation(Act.READ, 0.0, client="the end"), key, partial(waiting.discard, key), "majority")
         if not self.world.run_until(lambda: not waiting, 30.0):

@@ -47,8 +47,8 @@ def test_an_unknown_write_may_happen_late_or_never() -> None:
 
 def test_one_of_two_equal_compare_and_sets_wins() -> None:
     start = write(0, 1, 1)
-    assert check([start, cas(2, 5, 1, 2, True), cas(2, 5, 1, 3, False)]).is_linearizable
-    assert not check([start, cas(2, 5, 1, 2, True), cas(2, 5, 1, 3, True)]).is_linearizable
+    assert check([start, cas(2, 5, 1, 2, result=True), cas(2, 5, 1, 3, result=False)]).is_linearizable
+    assert not check([start, cas(2, 5, 1, 2, result=True), cas(2, 5, 1, 3, result=True)]).is_linearizable
 
 
 def test_many_overlapping_reads_are_checked_quickly() -> None:

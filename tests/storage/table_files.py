@@ -26,10 +26,10 @@ def values_in(path: Path) -> Iterator[bytes]:
     size = int.from_bytes(footer[13:17], "little")
     metaindex = _block(file, len(file) - FOOTER_BYTES - TRAILER_BYTES - size, size)
     yield metaindex
-    places = dict(_entries(metaindex, True))
+    places = dict(_entries(metaindex, has_lengths=True))
     index = _block(file, *_handle(places.pop(b"rocksdb.index")))
     yield index
-    for _, place in _entries(index, False):
+    for _, place in _entries(index, has_lengths=False):
         yield _block(file, *_handle(place))
     for name, place in places.items():
         if not name.startswith(b"fullfilter"):  # hashes

@@ -352,9 +352,9 @@ class Counted:
         self.block_checkpoints, self.calls = whole, calls
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        def call(*arguments: object) -> Any:
+        def call(*arguments: object, **options: object) -> Any:
             self.calls.append(name)
-            result = getattr(self.block_checkpoints, name)(*arguments)
+            result = getattr(self.block_checkpoints, name)(*arguments, **options)
             return Counted(result, self.calls) if name == "iter" else result
 
         return call
@@ -437,7 +437,7 @@ class FullDisk:
     """A database stub on a full disk."""
 
     def __getattr__(self, name: str) -> Callable[..., None]:
-        def fail(*arguments: object) -> None:
+        def fail(*arguments: object, **options: object) -> None:
             raise Exception("IO error: No space left on device: while appending to a file")
 
         return fail

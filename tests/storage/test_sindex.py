@@ -163,7 +163,10 @@ def test_stall_delays_build_without_losing_rows(engine: Engine, monkeypatch: pyt
 def test_rows_with_many_keys_each_are_written_a_few_at_a_time(engine: Engine, monkeypatch: pytest.MonkeyPatch) -> None:
     """A large write would block other threads."""
     log = table_of_rows(Machine(engine, index_function), 0)
-    log.add(*(put(1, b"%02d" % at, id=at, n=list(range(at, at + 400))) for at in range(20)), new_index(1, 2, "n", True))
+    log.add(
+        *(put(1, b"%02d" % at, id=at, n=list(range(at, at + 400))) for at in range(20)),
+        new_index(1, 2, "n", multi=True),
+    )
     write, sizes = engine.write, list[int]()
 
     def noted(changes: WriteSet, applied_index: int) -> None:

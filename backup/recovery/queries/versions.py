@@ -279,7 +279,9 @@ def _writes_in(
 ) -> dict[int, _Write]:
     """Returns an entry's final result by table. Updates `unfinished`, the rows of tables that are being restored."""
     writes = {
-        table.table_id: _Write(None, name, True) for table, name, _ in entry.dropped if table.table_id in table_ids
+        table.table_id: _Write(None, name, is_drop=True)
+        for table, name, _ in entry.dropped
+        if table.table_id in table_ids
     }
     for table_id in [one for one in unfinished if not _is_being_restored(catalog, one)]:
         restored = unfinished.pop(table_id)

@@ -65,7 +65,7 @@ class BootstrapCheck:
 
     def issues(self) -> Iterator[Issue]:
         if problem := self._problem():
-            yield Issue("bootstrap_vault_unused", "", True, problem, {"url": self._url})
+            yield Issue.critical("bootstrap_vault_unused", "", problem, {"url": self._url})
         elif self._url and self._vault() is None and not self._is_being_added():
             words = ["rewinddb", "vault", "add", "bootstrap", self._url]
             for name in FILE_FIELDS:
@@ -75,7 +75,7 @@ class BootstrapCheck:
                 "this cluster's data there. To restore what it holds, start all servers with empty data directories. "
                 f"If it is empty, run `{shlex.join(words)}` and `rewinddb backup`."
             )
-            yield Issue("bootstrap_vault_unused", "", False, text, {"url": self._url})
+            yield Issue.warning("bootstrap_vault_unused", "", text, {"url": self._url})
 
     def _problem(self) -> str:
         if (request := self._request()) is None:

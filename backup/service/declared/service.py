@@ -230,7 +230,7 @@ class DeclaredBackups:
                 f"The leader has not added the {entry.title} of this server's settings file. Unless the leader "
                 "reports why, restart it with the same file and version."
             )
-            yield Issue(NOT_CREATED, entry.title, False, text, {**info, "error": None})
+            yield Issue.warning(NOT_CREATED, entry.title, text, {**info, "error": None})
 
     def _key_issues(self, catalog: Catalog) -> Iterator[Issue]:
         """Reports the unencrypted vaults for which the file mentions a key without declaring one."""
@@ -249,7 +249,7 @@ class DeclaredBackups:
                     "name": vault.name,
                     "fields": [name for name in KEY_FIELDS if name in mention],
                 }
-                yield Issue("backup_settings_differ", f"key of vault {vault.name}", True, text, info)
+                yield Issue.critical("backup_settings_differ", f"key of vault {vault.name}", text, info)
 
 
 def _describe_owner(url: str, owner: str) -> str:

@@ -82,7 +82,7 @@ class ListDelivery:
                 text = (
                     f"Vault {vault.name} may lack erasures, so a restore from it alone may return erased rows. {error}"
                 )
-                yield Issue("erasure_not_in_vault", vault.name, False, text, {"vault": vault.name})
+                yield Issue.warning("erasure_not_in_vault", vault.name, text, {"vault": vault.name})
 
     def _delivery(self, vault: VaultDocument) -> _Delivery:
         if vault.id not in self._deliveries:

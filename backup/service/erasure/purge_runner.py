@@ -117,7 +117,7 @@ class PurgeRunner:
         self, job: Job[ErasureJob], vault: VaultDocument, backup: BackupJob, predecessors: list[str]
     ) -> None:
         backups = self._backups
-        ref = VaultRef(vault.access, True, backups.context.cluster_id)
+        ref = VaultRef(vault.access, is_known=True, cluster_id=backups.context.cluster_id)
         request = PurgeVault(
             vault=ref,
             writer=ServerJob(backups.context.data_dir),

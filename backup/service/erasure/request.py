@@ -116,11 +116,11 @@ def parse_erasure(
         requested_from=client[1],
         table=str(name),
         key_count=len(set(encoded)),
-        copies=fields.flag("copies", True),
-        purge=fields.flag("purge", False),
-        dry_run=fields.flag("dry_run", False),
+        copies=fields.flag("copies", default=True),
+        purge=fields.flag("purge", default=False),
+        dry_run=fields.flag("dry_run", default=False),
     )
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     check_key_and_name(ERASURES.name, key, job.name)
     return job, encoded, waits

@@ -199,7 +199,9 @@ class ErasureRunner:
         row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
         vaults = self._documents.all(VAULTS).values()
         others = [
-            one for vault in vaults for one in remains.of_other_clusters(vault, self._others.get(vault.id, ()), True)
+            one
+            for vault in vaults
+            for one in remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=True)
         ]
         deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
         window = self._backups.recovery_window()
@@ -240,7 +242,7 @@ class ErasureRunner:
             yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
-            yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), False)
+            yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=False)
             yield from remains.in_deleted_objects(vault)
 
     async def _wait_for_room(self, job: Job[ErasureJob], table_ids: Collection[int]) -> list[str]:

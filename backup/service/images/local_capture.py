@@ -6,7 +6,6 @@ The checkpoint and the workers are removed when the work ends.
 from __future__ import annotations
 
 import secrets
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
@@ -25,6 +24,7 @@ from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.storage.machine import Machine
@@ -221,4 +221,4 @@ class LocalCapture:
         """Kills any remaining workers and deletes the checkpoint and their scratch files."""
         self.cancel("The backup has ended.")
         for directory in (self._checkpoint, self._scratch):
-            await self._context.in_thread(shutil.rmtree, directory, True)
+            await self._context.in_thread(remove_tree, directory)

@@ -172,7 +172,9 @@ class HistoryReader:
                     if policy.plans_again(error.kind, is_stale):
                         continue
                     if is_stale:
-                        error = WorkerFailed(PURGED_DURING_READ, "Try again.", CheckpointDeleted.__name__, True)
+                        error = WorkerFailed(
+                            PURGED_DURING_READ, "Try again.", CheckpointDeleted.__name__, is_of_source=True
+                        )
                     if not error.is_of_source:
                         raise
                     log.warning("reading history from %s failed: %s", name, error)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import secrets
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final
@@ -20,6 +19,7 @@ from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
@@ -75,7 +75,7 @@ class RestoredIndexBuilds:
         finally:
             build.close()
             wake_builder()
-            await context.in_thread(shutil.rmtree, scratch, True)
+            await context.in_thread(remove_tree, scratch)
 
     async def _take_checkpoint(self, directory: Path) -> None:
         while True:

@@ -174,13 +174,13 @@ def parse_restore(
         tables=tables,
         renames=_renames(fields.any("as")),
         keys=parse_keys(fields, MAX_KEYS),
-        replace=fields.flag("replace", False),
-        dry_run=fields.flag("dry_run", False),
+        replace=fields.flag("replace", default=False),
+        dry_run=fields.flag("dry_run", default=False),
         **{name: fields.text(name, "") for name in Affixes._fields},
     )
     if job.keys is not None and (len(tables) != 1 or databases):
         raise refuse("`keys` requires exactly one table.")
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     check_key_and_name(RESTORES.name, key, job.name)
     return job, waits

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import logging
 import secrets
-import shutil
 from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
@@ -62,6 +61,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.env import RowReader
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
@@ -99,7 +99,7 @@ class RestoreRunner:
         try:
             return await self._restore(job, scratch)
         finally:
-            await self._ports.in_thread(shutil.rmtree, scratch, True)
+            await self._ports.in_thread(remove_tree, scratch)
 
     def staged_entries(self) -> list[StagedTable]:
         """The index entries that the restore in progress can reuse, under the IDs of its new tables."""

@@ -77,9 +77,9 @@ class ClaimDelivery:
                     f" The cluster {obstacle.cluster_id} {obstacle.reason}. If this cluster is a test, run `rewinddb "
                     f"vault remove {name}`. Only if it replaces that one for good, run `rewinddb promote`."
                 )
-                yield Issue("cluster_has_rival", f"unclaimed {key}", True, text, info)
+                yield Issue.critical("cluster_has_rival", f"unclaimed {key}", text, info)
             elif attempt.error:
-                yield Issue("cluster_has_rival", f"unclaimed {key}", False, f"{text} {attempt.error}", info)
+                yield Issue.warning("cluster_has_rival", f"unclaimed {key}", f"{text} {attempt.error}", info)
 
     async def _deliver(self, attempt: _Attempt, claim: NewestClaim) -> None:
         backups = self._backups

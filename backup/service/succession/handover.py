@@ -92,7 +92,7 @@ class HandoverRecorder:
                     f"A restore from vault {vault.name} that names the earlier cluster {standing.inherited[0]} still "
                     f"returns erased rows. {EXTENDING_ERASURES}"
                 )
-                yield Issue("erasure_not_in_predecessor", vault.name, False, text, {"vault": vault.name})
+                yield Issue.warning("erasure_not_in_predecessor", vault.name, text, {"vault": vault.name})
             remaining_s = SETTLED_AFTER_S - handover.uptime_s
             if standing.unannounced and vault.retention and handover.claim is not None and remaining_s > 0:
                 text = (
@@ -101,4 +101,4 @@ class HandoverRecorder:
                     "--dry-run` lists them, and `rewinddb hold NAME` keeps one."
                 )
                 info = {"vault": vault.name, "cluster_ids": standing.unannounced}
-                yield Issue("backup_predecessor_expires", vault.name, False, text, info)
+                yield Issue.warning("backup_predecessor_expires", vault.name, text, info)

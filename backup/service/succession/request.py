@@ -50,7 +50,7 @@ def parse_role_change(change: RowChange, now_ms: int) -> tuple[RoleChange, bool]
     fields = RowParser(ROLE_CHANGES.name, change.new or {})
     fields.any("id")
     action, discard = fields.text("action", "", (DEMOTE, PROMOTE)), fields.names("discard", "discard")
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     if not action:
         raise refuse(f"A row of `{ROLE_CHANGES.name}` needs an `action`: {DEMOTE} or {PROMOTE}.")

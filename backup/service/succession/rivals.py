@@ -180,7 +180,7 @@ class Rivals:
             if standing.misdirection and not reported and vault.id not in self._fence.problems:
                 text = f"The URL of vault {vault.name} does not lead to this cluster. {standing.misdirection}"
                 about = {"vault": vault.name, "cluster_id": None, "is_writing": False}
-                yield Issue("cluster_has_rival", f"url {vault.id}", True, text, about)
+                yield Issue.critical("cluster_has_rival", f"url {vault.id}", text, about)
         for key, vault in self._backups.documents.all(VAULTS).items():
             if (claim := self._fence.problems.get(key)) is not None and not vault.pause:
                 text = (
@@ -188,7 +188,7 @@ class Rivals:
                     f"{claim.problem} If this cluster is the current one, run `{command}`."
                 )
                 info = {"vault": vault.name, "cluster_id": claim.cluster_id, "is_writing": False}
-                yield Issue("cluster_has_rival", f"claim {key}", False, text, info)
+                yield Issue.warning("cluster_has_rival", f"claim {key}", text, info)
 
     def _unpromoted_issues(self) -> Iterator[Issue]:
         """Reports a recovery until an operator confirms it, since an empty mount point is enough to cause one."""
@@ -209,7 +209,7 @@ class Rivals:
             "restart it with `rewinddb serve --as-new-cluster` instead.",
         )
         info = {"predecessor": state.predecessor, "fork_index": state.ancestry.fork_index}
-        yield Issue("cluster_not_promoted", "", False, " ".join(filter(None, sentences)), info)
+        yield Issue.warning("cluster_not_promoted", "", " ".join(filter(None, sentences)), info)
 
     def _relatives(self) -> Iterator[tuple[VaultDocument, Relative]]:
         return ((vault, one) for vault, _, one in self._found())

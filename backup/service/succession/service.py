@@ -154,4 +154,4 @@ class SuccessionService:
                 "`rewinddb restore --since` rescues writes that only this cluster has. If the other cluster was a "
                 f"test, make this one current again with `{command}`."
             )
-        yield Issue("cluster_not_current", "", True, text, {"state": state.role, "replaced_by": successor})
+        yield Issue.critical("cluster_not_current", "", text, {"state": state.role, "replaced_by": successor})

@@ -75,7 +75,7 @@ class StartupCheck:
                 f"Vault {vault.name} has not answered since this server started, so the cluster accepts writes without "
                 "knowing whether a standby has replaced it. Repair the vault, or remove it."
             )
-            yield Issue("cluster_role_unknown", vault.name, True, text, {"vault": vault.name})
+            yield Issue.critical("cluster_role_unknown", vault.name, text, {"vault": vault.name})
 
     def _unread(self) -> list[VaultDocument]:
         keys = (key for key in self._deadlines_s if key not in self._fence.claims)

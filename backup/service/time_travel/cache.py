@@ -32,7 +32,7 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
-from rewinddb.operating_system.os_calls import monotonic_seconds
+from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import Fibers
@@ -261,7 +261,7 @@ class TimeTravelCache:
                 await self._in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
                 if other.storage is storage:  # or else its files were being deleted
                     return PastStorage(folder, frozenset(filter(partial(point.shares_table, other), storage.table_ids)))
-            await self._in_thread(shutil.rmtree, folder, True)
+            await self._in_thread(remove_tree, folder)
         return None
 
     def _close(self, key: str, point: _PointInTime) -> None:
@@ -275,7 +275,7 @@ class TimeTravelCache:
                 self._remove(point.folder)
 
     def _remove(self, folder: Path) -> None:
-        self._in_thread(shutil.rmtree, folder, True)
+        self._in_thread(remove_tree, folder)
 
 
 def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:

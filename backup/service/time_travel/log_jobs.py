@@ -55,7 +55,7 @@ def copy_log(request: CopyLog, pipe: SimplePipe) -> CopiedLog:
             first = next(log.steps(last, last)).segment.first_index
             for entries in reversed(list(_blocks(log.read(first, last)))):
                 if file.tell() >= request.max_bytes:
-                    return CopiedLog(blocks[::-1], True)
+                    return CopiedLog(blocks[::-1], is_exhausted=True)
                 content = msgspec.msgpack.encode([entry.payload for entry in entries])
                 blocks.append(LogBlock(entries[0].log_index, file.tell(), file.write(content)))
             last = first - 1

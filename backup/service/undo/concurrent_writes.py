@@ -68,7 +68,7 @@ class ConcurrentWrites:
         found = self._get(table_id, key)
         if found is not None:
             first, rest = found
-            history.runs.append(WriteRun(LATEST, LATEST, False))
+            history.runs.append(WriteRun(LATEST, LATEST, is_target=False))
             history.append(first, LATEST)
             history.runs += rest.runs
             history.row = rest.row
@@ -86,7 +86,7 @@ class ConcurrentWrites:
                 name = table_id, key
                 written = rows.get(name) or self._get(*name)
                 if written is None:
-                    written = row, RowHistory([WriteRun(LATEST, LATEST, False)], row)
+                    written = row, RowHistory([WriteRun(LATEST, LATEST, is_target=False)], row)
                 else:
                     written[1].append(row, LATEST)
                 rows[name] = written

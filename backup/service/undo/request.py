@@ -242,7 +242,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     """Returns the job, and whether the insert waits for it. Raises BadSetting or ReqlOpFailedError."""
     fields = RowParser(UNDOS.name, row)
     fields.any("id")
-    is_atomic = fields.flag("atomic", False)
+    is_atomic = fields.flag("atomic", default=False)
     queries = [str(QueryId.parse(name)) for name in _queries(fields)]
     user, address = fields.text("user"), fields.text("address")
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
@@ -259,7 +259,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         until = until or now_ms
     if since is not None and until is not None and since > until:
         raise refuse("`since` is later than `until`.")
-    is_dry_run = fields.flag("dry_run", False)
+    is_dry_run = fields.flag("dry_run", default=False)
     if is_dry_run and until is not None:
         until = min(until, max(now_ms, since or 0))  # so that its times select the same writes later
     job = UndoJob(
@@ -282,10 +282,10 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         value_json=_value_json(fields.any("value_json")),
         tables=tables,
         keys=parse_keys(fields, MAX_KEYS) or [],
-        keep_conflicts=fields.flag("keep_conflicts", False),
+        keep_conflicts=fields.flag("keep_conflicts", default=False),
         atomic=None if row.get("atomic") is None else is_atomic,
     )
-    waits = fields.flag("wait", False)
+    waits = fields.flag("wait", default=False)
     fields.end()
     for row_key in job.keys:
         primary_key_bytes(row_key)

@@ -8,7 +8,6 @@ An undo can be interrupted anywhere. It then reads the log again and resumes aft
 from __future__ import annotations
 
 import secrets
-import shutil
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
@@ -42,6 +41,7 @@ from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.model.users import USERS
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.messages import Progress
@@ -100,7 +100,7 @@ class UndoRunner:
             try:
                 await self._from_source(job, scratch, source, conflicts)
             finally:
-                await self._ports.in_thread(shutil.rmtree, scratch, True)
+                await self._ports.in_thread(remove_tree, scratch)
 
         reads = 0
         while True:

@@ -294,13 +294,15 @@ class ArchiveLoop:
             )
 
         try:
-            shipper.begin(True, start_after, known, wrote)
+            shipper.begin(is_known=True, start_after=start_after, known=known, wrote=wrote)
         except HistoryMismatch as error:
             if other_writer := lease.other_writer():
                 error.message = f"{error.message} {other_writer} was the last one to write there."
             raise
         if not self._has_lease and lease.acquire():
-            shipper.begin(True, start_after, known, wrote)  # the other server may have written meanwhile
+            shipper.begin(
+                is_known=True, start_after=start_after, known=known, wrote=wrote
+            )  # the other server may have written meanwhile
         self._has_lease = True
 
     def _report_ready(self, opened: _OpenVault) -> None:

@@ -146,7 +146,7 @@ class Compactor:
         if self._listing.has(merged):
             self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen
         try:
-            vault.put_stored(merged.name, sealed.stored, True, True)
+            vault.put_stored(merged.name, sealed.stored, sync_directory=True, is_new=True)
         except (VaultUnavailable, UnfitArchive) as error:
             self._listing.invalidate()  # it may exist now, or someone else has written it
             raise VaultUnavailable(f"Could not store a merged segment. {error}") from error

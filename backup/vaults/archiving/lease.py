@@ -98,7 +98,7 @@ def check_lease(vault: Vault, data_dir: Path, known: str = "") -> str:
         if any(token.epoch > newest.epoch for token in list_tokens(vault, newest)):  # the record may have moved on too
             return check_lease(vault, data_dir, known)
         raise LeaseHeld(
-            f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", True
+            f"{_describe_holder(vault, newest)} writes into the vault {vault.url}, so this one does not.", is_seen=True
         )
     return newest.name
 
@@ -275,12 +275,14 @@ class WriterLease:
         holder = _describe_holder(self._vault, last)
         if self._is_seen:
             text = f"{holder} writes into the vault {self._vault.url}, so this one does not."
-            raise LeaseHeld(f"{text} It takes over once the other one is silent for {needed_s:.0f} seconds.", True)
+            raise LeaseHeld(
+                f"{text} It takes over once the other one is silent for {needed_s:.0f} seconds.", is_seen=True
+            )
         text = f"{holder} was the last one to write into the vault {self._vault.url}."
         if last is None:
             text = f"The vault {self._vault.url} was last written by a version without writer leases."
         raise LeaseHeld(
-            f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", False
+            f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", is_seen=False
         )
 
     def _replace_token(self, token: LeaseToken, delay_s: float = 0) -> None:
@@ -308,7 +310,12 @@ class WriterLease:
         self._own_token = token  # set first: the token may be stored even if the write fails
         self._own_text = json.dumps({**self._identity, "number": self._number()}).encode()
         try:
-            self._vault.put_stored(token.name, seal(token.name, self._own_text, self._vault.keyring).stored, True, True)
+            self._vault.put_stored(
+                token.name,
+                seal(token.name, self._own_text, self._vault.keyring).stored,
+                sync_directory=True,
+                is_new=True,
+            )
         except UnfitArchive:
             self._yield_to_clone()
 
@@ -326,7 +333,7 @@ class WriterLease:
         return True
 
     def _not_held(self) -> LeaseHeld:
-        return LeaseHeld(f"This server does not hold the lease on the vault {self._vault.url}.", False)
+        return LeaseHeld(f"This server does not hold the lease on the vault {self._vault.url}.", is_seen=False)
 
     def _yield_to_clone(self) -> NoReturn:
         """Gives up the lease to a clone of this server, which has written the same token."""
@@ -334,7 +341,8 @@ class WriterLease:
         assert token is not None
         self._last_token.disown(token)
         raise LeaseHeld(
-            f"A clone of this server, with the same data directory, writes into the vault {self._vault.url}.", True
+            f"A clone of this server, with the same data directory, writes into the vault {self._vault.url}.",
+            is_seen=True,
         )
 
     def _check_not_superseded(self) -> list[LeaseToken]:
@@ -347,6 +355,6 @@ class WriterLease:
             self._own_token = self._confirmed = None
             self._vault.discard(*(token.name for token in tokens if token.writer == mine.writer))
             raise LeaseHeld(
-                f"{_describe_holder(self._vault, tokens[-1])} has taken over the vault {self._vault.url}.", True
+                f"{_describe_holder(self._vault, tokens[-1])} has taken over the vault {self._vault.url}.", is_seen=True
             )
         return tokens

@@ -38,7 +38,7 @@ def store_segment(vault: WritableVault, segment: SliceName, stored: bytes, is_ne
     For `is_new`, see `Vault.put_stored`.
     """
     try:
-        vault.put_stored(segment.name, stored, True, is_new)
+        vault.put_stored(segment.name, stored, sync_directory=True, is_new=is_new)
     except UnfitArchive:
         # An earlier process may have stored the same entries, sealed differently.
         try:

@@ -219,7 +219,7 @@ class Shipper:
             return False
         self._check_before_write(RENEW_INTERVAL_S if self._vault.traits.is_local else IDLE_RENEW_INTERVAL_S)
         name = mark_name(mark)
-        self._vault.put_stored(name, seal(name, b"", self._vault.keyring).stored, True, True)
+        self._vault.put_stored(name, seal(name, b"", self._vault.keyring).stored, sync_directory=True, is_new=True)
         self.last_mark, self._is_in_doubt = mark, self._in_flight is not None
         if before is not None:
             self._mark_refusal = self._token_refusal or self._vault.discard(mark_name(before))

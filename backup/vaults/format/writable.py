@@ -78,7 +78,7 @@ class WritableVault(Vault):
         """Stores an empty object of which only the name counts. It may exist, and others may be writing it too."""
         stored = seal(name, b"", self.keyring, self.level).stored
         if not self.exists(name):
-            self._write(f"write {name}", lambda store: store.write(self._path(name), stored, True))
+            self._write(f"write {name}", self._upload(name, stored))
 
     def accepts(self, stored: bytes) -> bool:
         """Whether sealed bytes are as protected as this vault requires."""
@@ -106,7 +106,7 @@ class WritableVault(Vault):
     def replace(self, name: str, content: bytes) -> None:
         """Seals an object, puts it in the place of the existing one atomically, and reads it back."""
         stored = seal(name, content, self.keyring, self.level).stored
-        self._write(f"replace {name}", lambda store: store.write(self._path(name), stored, True))
+        self._write(f"replace {name}", self._upload(name, stored))
         self.read_back(name, stored)
 
     def sync(self, directory: str) -> None:
@@ -134,7 +134,7 @@ class WritableVault(Vault):
     def blank(self, name: str) -> bool:
         """Empties an object that cannot be deleted. Returns False if the store refuses that too."""
         stored = seal(name, b"", self.keyring).stored
-        return not self._write_if_allowed(f"replace {name}", lambda store: store.write(self._path(name), stored, True))
+        return not self._write_if_allowed(f"replace {name}", self._upload(name, stored))
 
     def delete_directory(self, directory: str) -> None:
         """Deletes a directory with its objects, incomplete uploads and the files of other programs."""
@@ -174,8 +174,12 @@ class WritableVault(Vault):
         label = {"format": FORMAT, "id": secrets.token_hex(8), "cluster_id": cluster_id, "created_ms": time_ms}
         label |= {} if ancestry is None else to_datum(ancestry)
         text = json.dumps(label).encode()
-        self._with_retries(f"write {LABEL}", lambda store: store.write(self._path(LABEL), text, True))
+        self._with_retries(f"write {LABEL}", self._upload(LABEL, text))
         return label
+
+    def _upload(self, name: str, content: bytes, *, sync_directory: bool = True) -> Callable[[ObjectStore], None]:
+        """Returns the request that stores an object, whether or not it exists."""
+        return lambda store: store.write(self._path(name), content, sync_directory)
 
     def _write(self, what: str, request: Callable[[ObjectStore], object]) -> None:
         self._with_retries(what, request, self.permit.confirm)

@@ -143,7 +143,7 @@ def own_archive(lineage: Lineage, vault: Vault, succession: Succession) -> Clust
         return own
     ancestry = None if succession.ancestry is None else _ancestry_for_label(lineage, vault, succession.ancestry)
     return ClusterArchive(
-        vault.url, succession.cluster_id, succession.predecessor[:ID_DIGITS], 0, 0, False, ancestry=ancestry
+        vault.url, succession.cluster_id, succession.predecessor[:ID_DIGITS], 0, 0, has_backup=False, ancestry=ancestry
     )
 
 

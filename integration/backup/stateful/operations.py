@@ -51,7 +51,9 @@ def _remove(tag):
 
 
 TOGGLE = _update(
-    "toggle flag", lambda row: {FLAG: row[FLAG].default(False).not_()}, lambda row: {FLAG: not row.get(FLAG)}
+    "toggle flag",
+    lambda row: {FLAG: row[FLAG].default(False).not_()},  # noqa: FBT003
+    lambda row: {FLAG: not row.get(FLAG)},
 )
 UNSET = Operation(
     "unset flag",
@@ -60,7 +62,7 @@ UNSET = Operation(
 )
 TOGGLE_AND_ADD = _update(
     "toggle flag, n += 1",
-    lambda row: {FLAG: row[FLAG].default(False).not_(), COUNTER: row[COUNTER] + 1},
+    lambda row: {FLAG: row[FLAG].default(False).not_(), COUNTER: row[COUNTER] + 1},  # noqa: FBT003
     lambda row: {FLAG: not row.get(FLAG), COUNTER: row[COUNTER] + 1},
 )
 DELETE = Operation("delete", lambda rows: rows.delete(), lambda key, row: None)

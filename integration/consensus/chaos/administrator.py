@@ -53,7 +53,7 @@ def replace_target_of_a_copy(actor):
             actor.write(r.table_create(names[0]))
             return
         actor.history.sleep(0.005)
-    succeed_if(False, "no copy is running")
+    succeed_if(False, "no copy is running")  # noqa: FBT003
 
 
 SCHEMA_ACTIONS = (replace_table, rename_table, recreate_index, replace_index, replace_target_of_a_copy)

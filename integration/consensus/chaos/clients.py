@@ -156,7 +156,7 @@ def transfer(actor):
         query.run(connection, atomic=True)
     except (errors.ReqlUserError, errors.ReqlOpFailedError) as error:
         outcomes.refused.add(key)
-        succeed_if(False, error.message)
+        succeed_if(False, error.message)  # noqa: FBT003
     outcomes.acknowledged.add(key)
 
 
@@ -294,7 +294,7 @@ class Replica:
             try:
                 self._apply(self._feed.next())
             except errors.ReqlCursorEmpty:
-                require(False, COMPLETE, "a changefeed ended without an error")
+                require(False, COMPLETE, "a changefeed ended without an error")  # noqa: FBT003
 
     def _apply(self, change):
         old, new, copy = change.get("old_val"), change.get("new_val"), self._copy

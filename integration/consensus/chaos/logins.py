@@ -97,9 +97,9 @@ def _works(query, connection):
 def _change_passwords(actor, logs_in):
     user, home = User(actor), actor.home
     user.create("first", NOTES)
-    _check_login(actor, lambda: user.set_password("second"), lambda: logs_in(user, home, "second"), True)
-    _check_login(actor, lambda: user.set_password("third"), lambda: logs_in(user, home, "second"), False)
-    _check_login(actor, user.delete, lambda: logs_in(user, home, "third"), False)
+    _check_login(actor, lambda: user.set_password("second"), lambda: logs_in(user, home, "second"), is_expected=True)
+    _check_login(actor, lambda: user.set_password("third"), lambda: logs_in(user, home, "second"), is_expected=False)
+    _check_login(actor, user.delete, lambda: logs_in(user, home, "third"), is_expected=False)
 
 
 def driver_login(actor):

@@ -141,9 +141,9 @@ _CHANGES: Final[tuple[_Make, ...]] = (
     lambda a: term("INSERT", _system("db_config"), a.one_of({"name": "adm_b"}, {"name": "a b"}, {}, {"x": 1})),
     lambda a: term("INSERT", _system("table_config"), a.one_of({"name": "t2", "db": "adm_a"}, {"name": "t3"}, {"x": 1}),
                    **a.some(conflict=("update", "replace"), return_changes=True)),
-    lambda a: term("INSERT", _system("users"), {"id": a.one_of(*OTHERS), "password": a.one_of("x", False, True, 1)}),
+    lambda a: term("INSERT", _system("users"), {"id": a.one_of(*OTHERS), "password": a.one_of("x", False, True, 1)}),  # noqa: FBT003
     lambda a: term("INSERT", _system("users"), a.one_of({"id": "bob"}, {"id": 1, "password": "x"}, {"password": "x"})),
-    lambda a: term("UPDATE", term("GET", _system("users"), a.one_of(*OTHERS)), {"password": a.one_of("y", False, 2)}),
+    lambda a: term("UPDATE", term("GET", _system("users"), a.one_of(*OTHERS)), {"password": a.one_of("y", False, 2)}),  # noqa: FBT003
     lambda a: term("DELETE", term("GET", _system("users"), a.one_of(*USERS))),
     lambda a: term("GRANT", a.one_of(*USERS), a.permissions()),
     lambda a: term("GRANT", a.database(), a.one_of(*USERS), a.permissions()),

@@ -234,7 +234,7 @@ def _array_of(kind: str) -> Callable[[Queries, random.Random], Any]:
 
 
 _ITEMS: Final = ("num", "str", "bool", "obj")
-_ALWAYS: Final = term("FUNC", array(901, 902), True)
+_ALWAYS: Final = term("FUNC", array(901, 902), True)  # noqa: FBT003
 _LITERALS: Final[dict[str, Callable[[Queries, random.Random], Any]]] = {
     "any": lambda q, rng: q.literal(rng.choice(("num", "str", "bool", "null", "obj", "arr", "time", "numbers"))),
     "arr": lambda q, rng: array(*(q.literal(rng.choice(_ITEMS)) for _ in range(rng.randint(0, 4)))),

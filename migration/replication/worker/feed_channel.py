@@ -130,7 +130,7 @@ class FeedChannel:
 
     def _send(self, kind: int, token: int, term: Any = None, options: dict[str, int] | None = None) -> Any:
         query = net.Query(kind, token, term, options)
-        self._connection._instance.run_query(query, True)  # returns without reading the response
+        self._connection._instance.run_query(query, noreply=True)  # returns without reading the response
         return query
 
     def _wait_for_response(self) -> None:

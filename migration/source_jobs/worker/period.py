@@ -60,7 +60,7 @@ class PeriodReader:
         """Reads the log. Raises ToolFailed if the period begins or ends in a gap, or lacks single changes."""
         state, names = scan_to_target(self._source).state, {self._table_id: str(self._request.table.name)}
         for end, time_ms in (("start", self._since_ms), ("end", self._until_ms)):
-            target = ReachedTarget(state.catalog, state.log_index, time_ms, True, {})
+            target = ReachedTarget(state.catalog, state.log_index, time_ms, is_time=True, last_written={})
             verdicts = judge_target(target, self._source.log, names).values()
             require_proved(verdicts, f"at the {end} of the period", "Choose a proved time.")
         if not self._request.is_continued and self._request.unbroken_ms > self._since_ms:

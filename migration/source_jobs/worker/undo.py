@@ -145,7 +145,7 @@ class _SourceUndo:
         present = dict(stored_row(text, self._table.primary_key) for text in self._remote.rows(list(rows)))
         for key, (builder, _, _) in rows.items():
             if present.get(key) != builder.history.row:
-                builder.add(present.get(key), next(self._positions), False)
+                builder.add(present.get(key), next(self._positions), is_target=False)
             result = undo_row(builder.history, self.job.overwrite, self.job.delta, self._fields)
             if is_skipped(row := builder.history.row, result.row):
                 self.job = replace(self.job, warnings=list(dict.fromkeys([*self.job.warnings, TIME_ZONE_WARNING])))
@@ -177,7 +177,7 @@ class _SourceUndo:
     def _field_query(self, write: Replacement) -> Any:
         def replaced(row: Any) -> Any:
             holds, patch = _patch(row, d.loads(write.old or b""), d.loads(write.new or b""), (), self.job.delta)
-            return r.branch(holds.default(False), row.merge(patch), row)
+            return r.branch(holds.default(False), row.merge(patch), row)  # noqa: FBT003
 
         return self._writer.table.get(r.expr(key_from_bytes(write.key))).replace(replaced, **self._writer.options)
 

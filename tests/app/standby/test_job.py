@@ -346,7 +346,7 @@ def test_promotion_is_in_the_vault_before_the_server_starts(site):
 
 @pytest.mark.slow
 def test_promotion_needs_no_write_access(site, monkeypatch):
-    def deny(*_):
+    def deny(*_, **options):
         raise VaultUnavailable("Access denied.")
 
     site.follow()

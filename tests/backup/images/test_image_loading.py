@@ -116,7 +116,7 @@ def test_worker_writes_one_file_per_run(tmp_path: Path, monkeypatch: pytest.Monk
     load = BulkLoad(tmp_path / "loaded", SETTINGS)
     for table in sorted(image.tables, key=lambda table: table.table_id):
         for run in split_into_runs(table.blocks):
-            file = image_loading._load_run(TablePart(run), table.table_id, load.new_file(), SETTINGS, True)
+            file = image_loading._load_run(TablePart(run), table.table_id, load.new_file(), SETTINGS, is_packed=True)
             assert file is not None
             load.adopt(file)
     assert load.counts == {table.table_id: table.rows for table in image.tables if table.rows}

@@ -71,7 +71,9 @@ def test_a_key_costs_one_block_per_layer_down_to_the_one_that_has_it() -> None:
 
     old = tuple(put_block(stored, f"images/old/{at}", [(key, b"1")]) for at, key in enumerate(KEYS))
     new = (put_block(stored, "images/new/0", [(b"050", DELETED), (b"070", b"2")]),)
-    table = TableImage(1, "u", "d", "t", 0, 0, "", new, True, TableImage(1, "u", "d", "t", 0, 0, "", old))
+    table = TableImage(
+        1, "u", "d", "t", 0, 0, "", new, is_incremental=True, previous=TableImage(1, "u", "d", "t", 0, 0, "", old)
+    )
     keys = [b"007", b"050", b"060", b"070"]
     assert dict(find_rows(Watched(stored.url), table, keys)) == {b"007": b"1", b"060": b"1", b"070": b"2"}
     assert fetched == ["images/new/0", "images/old/7", "images/old/60"]

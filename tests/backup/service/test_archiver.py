@@ -159,9 +159,9 @@ def test_vault_leased_to_another_server_is_refused(server):
     server.tick()
     worker = server.worker()
     worker.emit(LeaseRenewed("k", "writers/1"))
-    worker.emit(LeaseDenied("it may write", False))
+    worker.emit(LeaseDenied("it may write", is_seen=False))
     assert server.state == (STARTING, "it may write")
-    worker.emit(LeaseDenied("it writes", True))
+    worker.emit(LeaseDenied("it writes", is_seen=True))
     assert server.state == (REFUSED, "it writes")
     assert server.status.is_leased_elsewhere and not server.status.lease_token and not server.vault().claimed
     worker.emit(LeaseRenewed("k", "writers/2"))
@@ -281,8 +281,8 @@ def test_each_change_of_state_is_logged_once(server, caplog):
         (ArchiveError("no route"), ["WARNING"]),
         (ArchiveReady(10, LABEL, "it is open"), ["INFO", "WARNING"]),
         (ArchiveReady(10, LABEL), ["WARNING"]),
-        (LeaseDenied("it may write", False), []),
-        (LeaseDenied("it writes", True), ["ERROR"]),
+        (LeaseDenied("it may write", is_seen=False), []),
+        (LeaseDenied("it writes", is_seen=True), ["ERROR"]),
         (ArchiveReady(10, LABEL), ["INFO"]),
         (LateSegmentDeleted(3, 5), ["WARNING", "WARNING"]),
     ):

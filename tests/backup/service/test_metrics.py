@@ -31,8 +31,32 @@ def metrics(summary=None, tasks=()):
 
 
 def test_summary_is_exported():
-    main = VaultSummary("1", "main", "", "ok", True, 1.5, 40, 700, 3, None, None)
-    far = VaultSummary("2", "far", "", "refused", False, 80.0, 20, 300, None, None, None)
+    main = VaultSummary(
+        "1",
+        "main",
+        "",
+        "ok",
+        is_up=True,
+        gap_s=1.5,
+        shipped_index=40,
+        shipped_bytes=700,
+        images=3,
+        newest_s=None,
+        label=None,
+    )
+    far = VaultSummary(
+        "2",
+        "far",
+        "",
+        "refused",
+        is_up=False,
+        gap_s=80.0,
+        shipped_index=20,
+        shipped_bytes=300,
+        images=None,
+        newest_s=None,
+        label=None,
+    )
     assert metrics(BackupSummary([None] * 4, 55.0, [main, far], RecoveryWindow(30_000))) == {
         **COUNTS,
         "backup_alarms": 4,

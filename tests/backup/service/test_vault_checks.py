@@ -11,7 +11,19 @@ LABEL = {"cluster_id": "c"}
 
 
 def reported(name="main", label=LABEL):
-    return VaultSummary(name, name, f"file:///{name}", "ok", True, 0.0, 1, 1, None, None, label)
+    return VaultSummary(
+        name,
+        name,
+        f"file:///{name}",
+        "ok",
+        is_up=True,
+        gap_s=0.0,
+        shipped_index=1,
+        shipped_bytes=1,
+        images=None,
+        newest_s=None,
+        label=label,
+    )
 
 
 @pytest.fixture
@@ -73,6 +85,6 @@ def test_vault_is_checked_once_both_its_document_and_label_are_known(server, che
 
 
 def test_summary_round_trips():
-    issue = Issue("backup_gap", "main", True, "Vault main lacks changes.", {"vault": "main", "gap": 70.5})
+    issue = Issue.critical("backup_gap", "main", "Vault main lacks changes.", {"vault": "main", "gap": 70.5})
     for summary in (BackupSummary([issue], None, [reported()]), None):
         assert decode_summary(encode_summary(summary)) == summary

@@ -56,7 +56,7 @@ def test_failing_vault_is_tried_again_without_its_delay(server, fail):
 
 
 @pytest.mark.parametrize(
-    "fail", [lambda worker: worker.fail("no"), lambda worker: worker.emit(LeaseDenied("no", True))]
+    "fail", [lambda worker: worker.fail("no"), lambda worker: worker.emit(LeaseDenied("no", is_seen=True))]
 )
 def test_vault_that_needs_an_operator_is_not_waited_for(server, fail):
     waiting = wait(server)

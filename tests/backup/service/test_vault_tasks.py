@@ -108,7 +108,7 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
     server.start("release", *vaults, images=["i"])
     server.start("sync", *vaults, to="far")
     server.start("verify", *vaults, depth="rows", part=[1, 2])
-    target = {"vault": VaultRef(server.vault().access, False, "c1"), "writer": ServerJob(tmp_path)}
+    target = {"vault": VaultRef(server.vault().access, is_known=False, cluster_id="c1"), "writer": ServerJob(tmp_path)}
     policy = {"retention": RetentionPolicy(keep_images=2), "now_ms": RETENTION_MS}
     images = {"images": ["i"], "skip_missing": len(vaults) > 1}
     *requests, verify = [worker.request for worker in server.workers]
@@ -117,7 +117,9 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
         DeleteImages(**target, **policy, **images),
         SetHolds(**target, **images, held=False),
         SyncVault(
-            **target, to=VaultRef(server.vault("far").access, False, server.context.cluster_id), running_since_ms=2000
+            **target,
+            to=VaultRef(server.vault("far").access, is_known=False, cluster_id=server.context.cluster_id),
+            running_since_ms=2000,
         ),
     ]
     assert (verify.depth, verify.part, verify.scratch.parent) == ("rows", (1, 2), server.context.work_dir)
@@ -126,8 +128,8 @@ def test_requests_carry_the_fields_of_the_task_and_its_vault(server, tmp_path, v
 @pytest.mark.parametrize(("named", "missing"), [(["a", "b"], None), (["c", "a", "d"], "c, d")])
 def test_each_named_image_must_be_in_some_vault(server, named, missing):
     _, done = server.start("hold", "main", "far", images=named)
-    server.finish(HoldReport(["a"], True))
-    server.finish(HoldReport(["b"], True))
+    server.finish(HoldReport(["a"], held=True))
+    server.finish(HoldReport(["b"], held=True))
     outcome = outcome_of(done)
     assert missing in outcome.message if missing else outcome.result["far"] == {"images": ["b"], "held": True}
 

@@ -97,7 +97,7 @@ def test_all_requests_together_wait_once(bucket):
 def test_write_is_not_repeated_after_the_lease_is_lost(bucket):
     def confirm():
         if bucket.now_s > 45:
-            raise LeaseHeld("Another server has taken over.", True)
+            raise LeaseHeld("Another server has taken over.", is_seen=True)
 
     assert not bucket.vault.exists("log/a")
     bucket.error, bucket.until_s = answer(503, "SlowDown"), 100

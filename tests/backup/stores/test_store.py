@@ -137,7 +137,7 @@ def test_write_returns_only_when_durable(tmp_path, monkeypatch):
     synced, sync = [], os.fsync
     monkeypatch.setattr(os, "fsync", lambda handle: (synced.append(path_of(handle)), sync(handle)))
     store = DirectoryStore(f"{tmp_path}/vault")
-    store.write(f"{tmp_path}/vault/images/one/0", b"rows", True)
+    store.write(f"{tmp_path}/vault/images/one/0", b"rows", sync_directory=True)
     *folders, part, last = synced
     assert folders == [tmp_path, tmp_path / "vault", tmp_path / "vault/images"]
     assert part.name.startswith("0.part-") and last == tmp_path / "vault/images/one"
@@ -162,7 +162,7 @@ def test_unlistable_directory_is_not_empty():
     broken = "nothing"
     store = FsspecStore(Place(), is_atomic=True)
     for name in ("log/a", "images/one/0"):
-        store.write(f"/vault/{name}", b"rows", True)
+        store.write(f"/vault/{name}", b"rows", sync_directory=True)
     assert sorted(store.files("/vault")) == [("/vault/images/one/0", 4), ("/vault/log/a", 4)]
     assert store.files("/vault/none") == []
     broken = "images/one"
@@ -212,9 +212,9 @@ def test_non_atomic_store_renames_complete_objects(broken, monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(Place, broken, fail)
         with pytest.raises(OSError, match="No space left"):
-            store.write("/vault/log/a", b"entries", True)
+            store.write("/vault/log/a", b"entries", sync_directory=True)
     assert store.files("/vault") == [] and store.size("/vault/log/a") is None
-    store.write("/vault/log/a", b"entries", True)
+    store.write("/vault/log/a", b"entries", sync_directory=True)
     assert (store.files("/vault"), store.read("/vault/log/a")) == ([("/vault/log/a", 7)], b"entries")
 
 
@@ -337,7 +337,7 @@ def test_s3_operations_take_one_request_each(s3, monkeypatch):
     assert requests(store.files, log) == ([], ["list_objects_v2"])
     assert requests(store.size, a) == (None, ["head_object"])
     for path in (*paths, f"{log}s/other"):
-        assert requests(store.write, path, b"rows", True) == (None, ["put_object"])
+        assert requests(store.write, path, b"rows", True) == (None, ["put_object"])  # noqa: FBT003
     assert requests(store.read, a) == (b"rows", ["get_object"])
     assert requests(store.size, a) == (4, ["head_object"])
     assert requests(store.files, log) == ([(path, 4) for path in paths], ["list_objects_v2"] * 2)
@@ -370,7 +370,7 @@ def test_s3_store_that_refuses_checksums_gets_a_hint_that_works(status, code):
     def write(**more):
         options = {"key": "k", "secret": "s", "endpoint_url": f"http://127.0.0.1:{server.server_port}", **more}
         store, root = open_store("s3://bucket/vault", options)
-        store.write(f"{root}/a", b"", True)
+        store.write(f"{root}/a", b"", sync_directory=True)
 
     with HTTPServer(("127.0.0.1", 0), Strict) as server, ExitStack() as cleanup:
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
@@ -437,8 +437,8 @@ def test_object_is_synced_at_once_and_its_name_on_sync(tmp_path, monkeypatch):
 
     monkeypatch.setattr(os, "fsync", sync)
     assert synced_by(vault.put_stored, "log/a", b"entries") == [7, tmp_path / "log"]
-    assert synced_by(vault.put_stored, "log/b", b"rows", False) == [4]
-    assert synced_by(vault.put_stored, "log/b", b"rows", False) == []
+    assert synced_by(vault.put_stored, "log/b", b"rows", False) == [4]  # noqa: FBT003
+    assert synced_by(vault.put_stored, "log/b", b"rows", False) == []  # noqa: FBT003
     assert synced_by(vault.sync, "log") == [tmp_path / "log"]
     assert synced_by(vault.put, "log/c", b"")[1:] == [tmp_path / "log"]
     assert synced_by(vault.claim, "c", 1)[1:] == [tmp_path]
@@ -530,7 +530,7 @@ def test_each_open_reconnects_and_renames_unless_writes_are_atomic(protocol):
     fsspec.register_implementation("place", Place, clobber=True)
     for name in "ab":
         store, root = open_store("place://vault/", {"user": "ann"})
-        store.write(f"{root}/log/{name}", b"rows", True)
+        store.write(f"{root}/log/{name}", b"rows", sync_directory=True)
     assert calls == [{"user": "ann"}, *["rename"] * (protocol == "place")] * 2
     assert sorted(store.files(root)) == [("/vault/log/a", 4), ("/vault/log/b", 4)]
 
@@ -560,9 +560,9 @@ def test_file_system_with_directories_and_cached_listings(tmp_path, lists_at_onc
         Place.find = lambda self, path, detail: {one["name"]: one for one in self.ls(path, detail=True)}
     store, log = FsspecStore(Place(), is_atomic=False), f"{tmp_path}/log"
     assert store.files(log) == []
-    store.write(f"{log}/a", b"", True)
+    store.write(f"{log}/a", b"", sync_directory=True)
     assert store.files(log) == [(f"{log}/a", 0)]
-    store.write(f"{log}/b", b"rows", True)
+    store.write(f"{log}/b", b"rows", sync_directory=True)
     assert [store.size(path) for path in (log, f"{log}/a", f"{log}/b", f"{log}/c")] == [None, 0, 4, None]
     for _ in range(2):
         store.delete(f"{log}/a")
@@ -580,7 +580,7 @@ def test_first_error_is_raised_if_cleanup_fails_too():
             raise ConnectionResetError
 
     with pytest.raises(OSError, match="No space left"):
-        FsspecStore(Place(), is_atomic=False).write("/vault/log/a", b"entries", True)
+        FsspecStore(Place(), is_atomic=False).write("/vault/log/a", b"entries", sync_directory=True)
 
 
 @pytest.mark.parametrize("has_own_find", [False, True])

@@ -241,7 +241,9 @@ def test_any_path_is_parsed_or_rejected(path: str) -> None:
 
 
 def test_contents_and_manifest_round_trip() -> None:
-    contents = DumpContents("2026-01-02T03:04:05Z", "rethinkdb 2.4.4", True, {"shop.orders": 3, "shop.empty": 0}, 7)
+    contents = DumpContents(
+        "2026-01-02T03:04:05Z", "rethinkdb 2.4.4", view=True, rows={"shop.orders": 3, "shop.empty": 0}, log_index=7
+    )
     assert parse_contents(encode_member(contents)) == contents
     manifest = DumpManifest({"shop.orders": TableChecksum(3, 100, "ab")}, [{"id": "admin"}], [], "2026")
     assert parse_manifest(encode_member(manifest)) == manifest
@@ -275,6 +277,6 @@ def test_malformed_manifest_is_rejected(change: dict[str, Any]) -> None:
     [{"rows": []}, {"rows": {"a.b": "1"}}, {"rows": {"a.b": -1}}, {"view": 1}, {"created": None}, {"format": 9}],
 )
 def test_malformed_contents_are_rejected(change: dict[str, Any]) -> None:
-    raw = json.loads(encode_member(DumpContents("", "", False, {})))
+    raw = json.loads(encode_member(DumpContents("", "", view=False, rows={})))
     with pytest.raises(UnfitArchive):
         parse_contents(json.dumps({**raw, **change}).encode())

@@ -56,14 +56,14 @@ def test_unsupported_type_is_named(data: bytes, what: str, is_archive: bool, out
 @pytest.mark.parametrize("inner", sorted(PACK))
 def test_double_compression_is_rejected(inner: str) -> None:
     with pytest.raises(UnfitArchive, match=f"{inner} inside gz"):
-        start(gzip.compress(PACK[inner](b"id,name\n")), False)
+        start(gzip.compress(PACK[inner](b"id,name\n")), is_archive=False)
 
 
 @pytest.mark.parametrize("text", [b"PK,name\n1,x\n", b"BZh,x\n", b"PAR1,b\n", b"", b"<3,b\n"])
 def test_text_resembling_magic_bytes_is_accepted(text: bytes) -> None:
-    assert start(text, False) == text[:5]
+    assert start(text, is_archive=False) == text[:5]
 
 
 def test_json_is_rejected_as_archive() -> None:
     with pytest.raises(UnfitArchive, match=r"is JSON, not an archive\. Load it with `rewinddb import"):
-        start(b'[{"id": 1}]', True)
+        start(b'[{"id": 1}]', is_archive=True)

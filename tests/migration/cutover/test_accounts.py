@@ -27,7 +27,7 @@ def after_cutover(grants=None, local_admin=None, source_password="", is_password
         put_effect(REPLICATED_USERS.name, "leaver", {"source": "main"}),
     ):
         catalog.apply(effect)
-    users = {"admin": UserEntry(bool(source_password)), "app": UserEntry(True, grants or {})}
+    users = {"admin": UserEntry(bool(source_password)), "app": UserEntry(has_password=True, grants=grants or {})}
     source = Inventory({"shop": "db"}, {"shop.items": TableEntry("t")}, users)
     admin = SourceAdmin("salt", source_password if is_password_known else None)
     accounts = accounts_after_cutover(catalog, source, admin, ["stats", "vaults"])

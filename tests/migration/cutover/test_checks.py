@@ -30,7 +30,19 @@ EQUAL = LastComparison(time=Timestamp(epoch_time=NOW_S - 100), rows=1, different
 TABLE = TableStatus(table="shop.users", state="in step", compared=EQUAL)
 SOURCE = SourceStatus(source=SourceDocument(id="main", url="rethinkdb://db1"), state="following", tables=[TABLE])
 SURVEY = SurveyResult("rethinkdb 2.4.4", can_block_writes=True, clients=[], connections=0)
-VAULT = VaultSummary("id", "main", "file:///v", "ok", True, 0.0, 1, 1, 1, 0.0, None)
+VAULT = VaultSummary(
+    "id",
+    "main",
+    "file:///v",
+    "ok",
+    is_up=True,
+    gap_s=0.0,
+    shipped_index=1,
+    shipped_bytes=1,
+    images=1,
+    newest_s=0.0,
+    label=None,
+)
 
 
 def summarize(problems):
@@ -96,12 +108,14 @@ ALL = {"read": True, "write": True, "config": True}
     ],
 )
 def test_permissions_of_the_replicating_user_are_checked_at_every_scope(grants, are_fatal):
-    source = Inventory({"shop": "db"}, {"shop.users": TableEntry("t")}, {"mover": UserEntry(True, grants)})
+    source = Inventory(
+        {"shop": "db"}, {"shop.users": TableEntry("t")}, {"mover": UserEntry(has_password=True, grants=grants)}
+    )
     assert [problem.is_fatal for problem in permission_problems(source, "rethinkdb://mover@db1")] == are_fatal
 
 
 def test_recent_backup_in_working_vault_is_required():
-    issue = Issue("vault_unavailable", "main", True, "The vault is gone.", {})
+    issue = Issue.critical("vault_unavailable", "main", "The vault is gone.", {})
 
     def are_fatal(*summary):
         return [problem.is_fatal for problem in backup_problems(BackupSummary(*summary))]
@@ -120,7 +134,7 @@ def test_every_member_must_respond_and_support_cutover():
 
 
 def test_only_nonfatal_problems_can_be_accepted():
-    fatal, other = Problem(True, "A.", "Do a."), Problem(False, "B.", "Do b.")
+    fatal, other = Problem.fatal("A.", "Do a."), Problem.warning("B.", "Do b.")
     assert blocking_message([other], are_accepted=True) == ""
     assert blocking_message([fatal, other], are_accepted=True) == "A. Do a."
     assert blocking_message([fatal, other], are_accepted=False) == "A. Do a. B. Do b."

@@ -20,7 +20,10 @@ def hook(variable):
 SIDE = Inventory(
     databases={"shop": "1"},
     tables={"shop.items": TableEntry("t", "id", indexes={"n": index("n")}, write_hook=hook(3), replicas=3, rows=10)},
-    users={"admin": UserEntry(True), "app": UserEntry(True, {"": {"read": True}, "shop.items": {"write": False}})},
+    users={
+        "admin": UserEntry(has_password=True),
+        "app": UserEntry(has_password=True, grants={"": {"read": True}, "shop.items": {"write": False}}),
+    },
 )
 
 
@@ -59,8 +62,8 @@ CHANGES_OF_THE_SUCCESSOR = {
     "more rows": (table(rows=11), FATAL, ACCEPTABLE),
     "rows not counted": (table(rows=None), EQUAL, EQUAL),
     "missing user": (lambda side: side.users.pop("app"), ACCEPTABLE, ACCEPTABLE),
-    "extra user": (lambda side: side.users.update(leaver=UserEntry(True)), ACCEPTABLE, ACCEPTABLE),
-    "admin without a password": (lambda side: side.users.update(admin=UserEntry(False)), FATAL, FATAL),
+    "extra user": (lambda side: side.users.update(leaver=UserEntry(has_password=True)), ACCEPTABLE, ACCEPTABLE),
+    "admin without a password": (lambda side: side.users.update(admin=UserEntry(has_password=False)), FATAL, FATAL),
     "other password": (lambda side: setattr(side.users["app"], "is_password_shared", False), ACCEPTABLE, ACCEPTABLE),
     "gained permission": (grants({"shop.items": {"write": True}}), ACCEPTABLE, ACCEPTABLE),
     "lost permission": (grants({"shop": {"read": False}}), ACCEPTABLE, ACCEPTABLE),

@@ -67,7 +67,10 @@ class World:
         self.catalog, self.states, self.now_s = Catalog(), [], 0.0
         self.counted = []  # (whether clients were held, table name)
         self.on_count = lambda: None
-        users = {"admin": UserEntry(False), "bob": UserEntry(True, {"": {"read": True, "config": True}})}
+        users = {
+            "admin": UserEntry(has_password=False),
+            "bob": UserEntry(has_password=True, grants={"": {"read": True, "config": True}}),
+        }
         self.table = TableEntry("there", "id", rows=rows)
         self.source = Inventory({"shop": "db"}, {"shop.users": self.table}, users, ["server"])
         for effect in (
@@ -219,7 +222,7 @@ def test_stored_documents_have_the_fields_that_released_versions_read():
 
 LATE_CHANGES = [
     lambda source: source.tables.update({"shop.late": TableEntry("late", "id")}),
-    lambda source: source.tables["shop.users"].indexes.update(late=IndexEntry("", True)),
+    lambda source: source.tables["shop.users"].indexes.update(late=IndexEntry("", is_ready=True)),
     lambda source: setattr(source.tables["shop.users"], "rows", 4),
     lambda source: source.tables["shop.users"].settings.update(durability="soft"),  # acceptable, but not shown before
 ]
@@ -394,7 +397,7 @@ def test_only_concurrent_inserts_and_deletes_excuse_a_different_count(counter, i
 
 
 def test_cutover_is_refused_if_a_table_got_in_sync_too_late_to_be_counted():
-    world, lagging = World(), Problem(True, "Not in sync.", "Wait.")
+    world, lagging = World(), Problem.fatal("Not in sync.", "Wait.")
     states = iter([[lagging], []])
 
     assert (world.cutover(lambda: next(states)).check(), world.counted) == ([lagging], [])

@@ -63,7 +63,7 @@ def restore_into(target, vault, dry_run=False, keys=None, name="users"):
     with rebuilt_tables(moment, [TableName("shop", "users")], lambda *_: None) as [past]:
         keys = None if keys is None else list(map(primary_key_bytes, keys))
         restore = RemoteRestore(ConnectionParams("127.0.0.1", target.port), [(past, TableName("shop", name))], keys)
-        bar = ProgressBar("write", 0, False)
+        bar = ProgressBar("write", 0, show=False)
         try:
             [plan] = restore.survey(bar)
             if not dry_run:
@@ -123,7 +123,7 @@ def test_plan_shows_whether_it_is_destructive(target, vault):
             (present.insert({"id": "late"}), True),
         ):
             target.ask(change)
-            [plan] = restore.survey(ProgressBar("write", 0, False))
+            [plan] = restore.survey(ProgressBar("write", 0, show=False))
             assert plan.is_destructive == is_destructive
         restore.close()
 
@@ -233,7 +233,7 @@ def apply_plan(past, now, keys=None):
     """Applies the plan and returns it."""
     restore, bar = (
         RemoteRestore(now, [(past, past.name)], keys and list(map(primary_key_bytes, keys))),
-        ProgressBar("write", 0, False),
+        ProgressBar("write", 0, show=False),
     )
     try:
         [plan] = restore.survey(bar)
@@ -307,7 +307,7 @@ def test_past_table_has_row_count_and_sync_gap(past, then):
 
 @pytest.mark.parametrize("present", [[], THEN[:1]])
 def test_plan_that_only_inserts_keeps_what_is_written_meanwhile(past, present):
-    now, bar, later = now_with(present), ProgressBar("write", 0, False), [{"key": 3, "n": None}, {"key": 3.5}]
+    now, bar, later = now_with(present), ProgressBar("write", 0, show=False), [{"key": 3, "n": None}, {"key": 3.5}]
     writer = RemoteRestore(now, [(past, past.name)], None)
     plans = writer.survey(bar)
     now.run(T.insert(later))

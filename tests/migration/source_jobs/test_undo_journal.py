@@ -41,8 +41,8 @@ def row(balance, **fields):
     ],
 )
 def test_counter_is_reverted_at_most_once(outcome, is_observed, later, result, is_doubtful):
-    versions = [Version(1, row(1100), True), Version(2, row(1101), False)]
-    versions += [Version(at, text, False) for at, text in enumerate(later, 10)]
+    versions = [Version(1, row(1100), is_target=True), Version(2, row(1101), is_target=False)]
+    versions += [Version(at, text, is_target=False) for at, text in enumerate(later, 10)]
     sent = JournalRow("", SENT, version_digest(row(101)), "changed", (Reverted(1, 1, ("balance",)),))
     journal = [Attempt(3, "first", sent, is_observed)]
     journal += [Attempt(4, "first", JournalRow("", outcome, sent.digest), is_observed)] if outcome else []
@@ -53,10 +53,14 @@ def test_counter_is_reverted_at_most_once(outcome, is_observed, later, result, i
 
 
 def test_field_whose_revert_may_have_been_rolled_back_is_a_conflict():
-    versions = [Version(1, row(1100), True), Version(10, row(100), False), Version(11, row(1100), False)]
+    versions = [
+        Version(1, row(1100), is_target=True),
+        Version(10, row(100), is_target=False),
+        Version(11, row(1100), is_target=False),
+    ]
     sent = JournalRow("", SENT, version_digest(row(100)), "changed", (Reverted(1, 1, ("balance",)),))
 
-    found = build_history(row(100), lambda: versions, [Attempt(3, "first", sent, False)])
+    found = build_history(row(100), lambda: versions, [Attempt(3, "first", sent, is_observed=False)])
 
     assert not found.applied
     assert [conflict.field for conflict in undo_row(found.builder.history).conflicts] == ["balance"]

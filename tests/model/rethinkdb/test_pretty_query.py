@@ -91,7 +91,7 @@ def test_functions_that_are_not_printed() -> None:
         (r.expr(1e300), "r.expr(-9223372036854775808)"),
         (r.expr("a\0b"), 'r.expr("a")'),
         (r.expr('say "no"'), 'r.expr("say "no"")'),
-        (r.expr(True), "r.expr(true)"),
+        (r.expr(True), "r.expr(true)"),  # noqa: FBT003
         (r.expr(None), "r.expr(null)"),
         (r.expr([]), "r.expr([])"),
         (r.expr([1, ["x"]]), 'r.expr([1, ["x"]])'),

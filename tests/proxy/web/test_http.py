@@ -618,7 +618,7 @@ async def test_idle_socket_is_evicted_at_the_limit(web, monkeypatch):
 def web_login(**users):
     login = UserDirectory(users.get, b"secret", lambda: 0.0)
     clients = Clients(None, login, FiberPool(Clock()), Clock(), "id", "name")
-    return WebLogin(clients, frozenset({"db"}), False)
+    return WebLogin(clients, frozenset({"db"}), is_public=False)
 
 
 NEAR = RequestOrigin(has_own_name=True, is_proxied=False, is_direct=True, is_secure=False, address="127.0.0.1")
@@ -640,7 +640,7 @@ def test_sessions_expire_and_are_limited():
     clock = Clock()
     login = UserDirectory({"bob": make_credential("x", 1)}.get, b"secret", clock.seconds)
     sessions = WebLogin(
-        Clients(None, login, FiberPool(clock), clock, "id", "name", seconds=clock.seconds), frozenset(), True
+        Clients(None, login, FiberPool(clock), clock, "id", "name", seconds=clock.seconds), frozenset(), is_public=True
     ).sessions
     first, second = sessions.open("bob"), sessions.open("bob")
     clock.advance(SESSION_IDLE_TIMEOUT_S - 1)
@@ -658,7 +658,7 @@ def test_one_user_cannot_evict_other_sessions():
     clock = Clock()
     login = UserDirectory({}.get, b"secret", clock.seconds)
     clients = Clients(None, login, FiberPool(clock), clock, "id", "name", seconds=clock.seconds)
-    sessions = WebLogin(clients, frozenset(), True).sessions
+    sessions = WebLogin(clients, frozenset(), is_public=True).sessions
     others = [sessions.open(user) for user in ("admin", "ann", "ann")]
     clock.advance(1)
     for _ in range(2 * MAX_SESSIONS):
@@ -678,7 +678,7 @@ class Bench:
         self.responses = []
 
     def create(self):
-        return self.connections.find(self.connections.create("admin", ("10.0.0.1", 1), True), "admin")
+        return self.connections.find(self.connections.create("admin", ("10.0.0.1", 1), is_confirmed=True), "admin")
 
     def reply(self, frame):
         self.responses.append(json.loads(frame[12:])["r"])

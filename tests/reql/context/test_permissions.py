@@ -76,7 +76,7 @@ def test_grant_changes_only_its_target(
 
 @given(SCOPES, st.dictionaries(st.sampled_from(["read", "write", "config", "connect"]), st.none() | st.booleans()))
 def test_null_unsets_and_omitted_permissions_are_kept(scope: dict[str, bool], change: dict[str, bool | None]) -> None:
-    assert apply_grant(scope, change, True) == {
+    assert apply_grant(scope, change, is_global=True) == {
         name: setting for name, setting in {**scope, **change}.items() if setting is not None
     }
 

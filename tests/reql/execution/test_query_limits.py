@@ -162,9 +162,9 @@ def test_long_search_runs_in_a_thread(run: Any, world: Any) -> None:
 @pytest.mark.slow
 def test_index_function_over_the_step_limit_skips_its_row() -> None:
     function = compile_function(orjson.loads(ReQLEncoder().encode(r.expr(lambda row: r.range(row["n"]).count()))))
-    assert index_values(function, False, {"n": 1000}) == [1000]
-    assert index_values(function, False, {"n": 10**12}) == []
-    assert index_values(function, False, {"n": 1000}) == [1000]
+    assert index_values(function, multi=False, row={"n": 1000}) == [1000]
+    assert index_values(function, multi=False, row={"n": 10**12}) == []
+    assert index_values(function, multi=False, row={"n": 1000}) == [1000]
 
 
 CALLS = 700 if sys.version_info[:2] == (3, 12) else 2000  # 3.12 parses fewer levels

@@ -72,7 +72,7 @@ def _later_filter(rng):
         [
             lambda feed: feed.filter(lambda change: one(change[side])),
             lambda feed: feed.filter(lambda change: one(change[side]), default=True),
-            lambda feed: feed.filter(lambda change: one(change["new_val"]).default(False) | other(change["old_val"])),
+            lambda feed: feed.filter(lambda change: one(change["new_val"]).default(False) | other(change["old_val"])),  # noqa: FBT003
             lambda feed: feed.filter(lambda change: one(change["new_val"]) & other(change["old_val"])),
             lambda feed: feed.filter(lambda change: one(change[side])).filter({"new_val": {"b": value}}),
             lambda feed: feed.has_fields(side).filter({side: {"o": {"c": value}}}),

@@ -446,7 +446,7 @@ def test_stop_is_answered_after_a_postponed_continue(server: Server) -> None:
         (r.map(T.changes(), r.range(), lambda change, number: number), []),
         (r.map(r.range(), T.limit(0).coerce_to("array").union(T.changes()), lambda number, change: number), []),
         (T.changes().union(r.range(600), interleave=lambda row: row), list(range(600))),
-        (T.filter(False).union(r.range(2), interleave=lambda row: row), [0, 1]),
+        (T.filter(False).union(r.range(2), interleave=lambda row: row), [0, 1]),  # noqa: FBT003
     ],
 )
 def test_idle_feed_blocks_neither_its_query_nor_others(server: Server, query: Any, first_batch: list[Any]) -> None:
@@ -506,7 +506,7 @@ def test_is_empty_waits_for_the_first_change_without_polling(server: Server) -> 
         (T.union(T).limit(2).map(lambda row: row), "Changefeeds are not supported on queries that have a transf", [0]),
         (T.limit(2).pluck("a"), "Changefeeds are not supported on queries that have a transformation following", [0]),
         (T.skip(2).pluck("a"), "Changefeeds are not supported on queries that have a transformation following", [0]),
-        (T.limit(2).filter(True), "Cannot get changes on the first elements of an unordered stream.", []),
+        (T.limit(2).filter(True), "Cannot get changes on the first elements of an unordered stream.", []),  # noqa: FBT003
     ],
 )
 def test_unsupported_slices_are_rejected(server: Server, query: Any, message: str, path: list[int]) -> None:

@@ -26,10 +26,13 @@ T = r.table("t")
         (T.filter(lambda x: (x["a"] > 1) & (x["b"] == "s")), {"field": "b", "equals": "s"}),
         (T.filter(lambda x: (x["a"] == 1) | (x["a"] == 2)), {"field": "a", "equals": r.args([1, 2])}),
         (T.filter(lambda x: r.expr([2, 3]).contains(x["a"])), {"field": "a", "equals": r.args([2, 3])}),
-        (T.filter(r.row["a"].during(1, 2)), {"field": "a", "low": Bound(1, True), "high": Bound(2, False)}),
+        (
+            T.filter(r.row["a"].during(1, 2)),
+            {"field": "a", "low": Bound(1, is_closed=True), "high": Bound(2, is_closed=False)},
+        ),
         (
             T.filter(lambda x: r.lt(1, x["a"]) & (x["b"] < 9) & (x["a"] <= 5)),
-            {"field": "a", "low": Bound(1, False), "high": Bound(5, True)},
+            {"field": "a", "low": Bound(1, is_closed=False), "high": Bound(5, is_closed=True)},
         ),
     ],
     ids=range(8),

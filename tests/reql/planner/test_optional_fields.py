@@ -95,7 +95,7 @@ def test_pages_are_those_of_the_scan(seed, budgets):
     world = make_world(rng, 80, rng.sample(INDEXES, 3), rng.choice([(), ODD]), times=8)
     for _ in range(25):
         query, _ = random_page(rng, world, rng.choice(INDEXES))
-        assert outcome(world, query, True, atomic=rng.random() < 0.2) == outcome(world, query, False), query
+        assert outcome(world, query, plans=True, atomic=rng.random() < 0.2) == outcome(world, query, plans=False), query
 
 
 @pytest.mark.costly
@@ -117,7 +117,7 @@ def test_filters_sorts_and_limits_pass_only_the_steps_that_keep_their_fields(see
         for _ in range(4):
             query = rng.choice(rng.choice([terms, terms, STEPS, CHANGING_STEPS]))(query)
         query = query.limit(rng.choice([3, 100]))
-        assert outcome(world, query, True) == outcome(world, query, False), query
+        assert outcome(world, query, plans=True) == outcome(world, query, plans=False), query
 
 
 @pytest.mark.costly
@@ -128,11 +128,11 @@ def test_joins_are_those_of_the_nested_loop(seed, budgets):
     world.make_table("u", [{"id": 0, "a": None, "b": 1}, {"id": 1}, {"id": 2, "a": 2, "b": None}, {"id": 3, "a": 1}])
     conditions = [
         lambda left, right: left["a"].default(None) == right["id"],
-        lambda left, right: (left["a"] == right["id"]).default(False),
-        lambda left, right: (left["a"] == right["a"]).default(False),
+        lambda left, right: (left["a"] == right["id"]).default(False),  # noqa: FBT003
+        lambda left, right: (left["a"] == right["a"]).default(False),  # noqa: FBT003
         lambda left, right: left["a"].default(None) == right["a"].default(None),
         lambda left, right: left.has_fields("a") & right.has_fields("a") & (left["a"] == right["a"]),
-        lambda left, right: ((left["a"] == right["a"]) & (left["b"] == right["b"])).default(False),
+        lambda left, right: ((left["a"] == right["a"]) & (left["b"] == right["b"])).default(False),  # noqa: FBT003
     ]
     filters = [
         {"left": {"a": 1}},
@@ -145,8 +145,8 @@ def test_joins_are_those_of_the_nested_loop(seed, budgets):
         left = rng.choice([T, T.get_all(*range(20)), T.merge({"a": 1}), T.without("at")])
         queries += [left.eq_join("n", U).filter(predicate), left.outer_join(U, conditions[1]).filter(predicate)]
     for query in queries:
-        scanned = outcome(world, query, False)
-        assert isinstance(scanned, list) and outcome(world, query, True) == scanned, query
+        scanned = outcome(world, query, plans=False)
+        assert isinstance(scanned, list) and outcome(world, query, plans=True) == scanned, query
 
 
 @pytest.mark.slow
@@ -189,7 +189,7 @@ EARLY, OWNED = time(10_000), r.row["owner"] == 7
         (T.eq_join("id", T).filter(r.row["left"]["owner"] == 7), 20),
         (T.inner_join(T, lambda left, right: left["id"] == right["id"]).filter({"left": {"owner": 7}}), 20),
         (U.outer_join(T, lambda left, right: left["fk"].default(None) == right["id"]), 1),
-        (U.outer_join(T, lambda left, right: (left["fk"] == right["id"]).default(False)), 1),
+        (U.outer_join(T, lambda left, right: (left["fk"] == right["id"]).default(False)), 1),  # noqa: FBT003
         (U.inner_join(T, lambda left, right: left.has_fields("fk") & (left["fk"] == right["owner"])), 3),
     ],
     ids=count(),
@@ -225,14 +225,14 @@ def test_whether_a_query_fails_does_not_depend_on_its_plan(seed, monkeypatch):
             ],
             3,
         )
-    outcomes = [[outcome(world, query, True) for query in queries]]
+    outcomes = [[outcome(world, query, plans=True) for query in queries]]
     use_small_budgets(monkeypatch)
-    outcomes.append([outcome(world, query, True) for query in queries])
+    outcomes.append([outcome(world, query, plans=True) for query in queries])
     monkeypatch.setattr(scans, "_is_ready", lambda env, index: index is None)
-    outcomes.append([outcome(world, query, True) for query in queries])
+    outcomes.append([outcome(world, query, plans=True) for query in queries])
     for query, first, *others in zip(queries, *outcomes, strict=True):
         assert others == [first, first], query
-        scanned = outcome(world, query, False)
+        scanned = outcome(world, query, plans=False)
         assert scanned == first or isinstance(scanned, type), query
 
 

@@ -54,7 +54,7 @@ def predicates(rng):
         compare(A, x),
         compare(A.default(default), x),
         compare(r.row["t"], time(x)),
-        (x == A).default(False),
+        (x == A).default(False),  # noqa: FBT003
         (x == A).default(default),
         (x == A) | (y == A),
         (x == A) | (r.row["c"] == y) | (r.row["id"] == 50),

@@ -34,7 +34,7 @@ SUBJECTS = {
     "b": lambda row: row.get_field("b"),
     "nested": lambda row: row["a"]["c"],
     "default": lambda row: row["a"].default(1),
-    "other default": lambda row: row["a"].default(True),
+    "other default": lambda row: row["a"].default(True),  # noqa: FBT003
     "lower": lambda row: row["a"].downcase(),
     "sum": lambda row: row["b"] + 1,
     "first": lambda row: row["a"][0],
@@ -234,7 +234,7 @@ def large():
         (T.filter({"s": "S0007"}), "pair", 1),
         (T.filter(A > 1198), "by a", 5),
         (T.filter(A.default(None) == 3), "by a", 5),
-        (T.filter((A == 3).default(False)), "by a", 5),
+        (T.filter((A == 3).default(False)), "by a", 5),  # noqa: FBT003
         (T.filter(r.row["tags"].default([]).contains(-7)), "tags", 1),
         (T.filter(lambda row: reduce(r.or_, [row["o"]["p"] == n for n in range(110)])).count(), "p", 110),
         (T.filter((A == 3) | (r.row["id"] == 99)), "by a", 6),

@@ -150,7 +150,7 @@ GENERATED = {
     "filtered without what is absent": lambda row: row["a"].filter(lambda item: item["b"] > 1, default=False),
     "a union": lambda row: row["a"].union(row["b"], [1]),
     "filtered by a pattern": lambda row: row["a"].filter({"b": 1}),
-    "filtered by a value": lambda row: row["a"].filter(True).count(),
+    "filtered by a value": lambda row: row["a"].filter(True).count(),  # noqa: FBT003
     "places by a function": lambda row: row["a"].offsets_of(lambda item: item["b"] > 1),
     "two arrays at once": lambda row: r.map(row["a"], row["b"], lambda one, other: [one, other]),
     "an array and numbers": lambda row: r.map(row["a"], r.range(2), lambda one, n: [one, n]).coerce_to("array"),

@@ -26,4 +26,4 @@ def test_large_query_yields_while_it_runs_and_is_freed_in_slices(monkeypatch):
     monkeypatch.setattr(world, "now_s", lambda: events.append("running") or 0.0)
     assert world.run([24, [[102, [[103, []]]], sums(LARGE_TERMS)]]) == 3 * LARGE_TERMS
     assert len(events) - events.index("running") > 20
-    assert sum(1 for _ in iter(lambda: free_nodes(1000), False)) > 20
+    assert sum(1 for _ in iter(lambda: free_nodes(1000), False)) > 20  # noqa: FBT003

@@ -98,7 +98,7 @@ def queries(draw: Any) -> tuple[Any, Any]:
                 T.get_all(secret, 1),
                 T.between(secret, r.maxval),
                 T.filter({"a": secret}),
-                T.filter(lambda x: (x["a"] == secret) | x["a"][name].default(True)),
+                T.filter(lambda x: (x["a"] == secret) | x["a"][name].default(True)),  # noqa: FBT003
                 T.filter(r.row["a"].match(name), default=True),
                 T.filter(r.js(f"(function(x) {{ return x.a == '{name}' }})")),
                 T.order_by("id").limit(3),

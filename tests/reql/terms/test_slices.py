@@ -91,7 +91,7 @@ class TestSearches:
         assert run(r.expr([1]).contains(1, 1)) is False
         assert run(r.expr([1]).contains(1, lambda x: x == 1)) is True
         assert run(t["id"].contains(7, 250, lambda x: x > 298)) is True
-        assert run(r.expr([1]).contains(True)) is False
+        assert run(r.expr([1]).contains(True)) is False  # noqa: FBT003
         assert run(r.expr([]).contains()) is False
 
     def test_contains_stops_at_the_first_match(self, run, failure, t):

@@ -120,7 +120,7 @@ def test_one_server_reports_a_missing_leader(members, web):
 def leaderless(world):
     """Mirrors `cluster_issues`."""
     if world.cluster.leader_id is None:
-        yield Issue("cluster_unavailable", "", True, "No server leads the cluster.", {})
+        yield Issue.critical("cluster_unavailable", "", "No server leads the cluster.", {})
 
 
 @pytest.mark.slow
@@ -206,7 +206,7 @@ class OneServer:
 
 
 def issue(about=""):
-    return Issue("cluster_unavailable", about, True, "No server leads the cluster.", {})
+    return Issue.critical("cluster_unavailable", about, "No server leads the cluster.", {})
 
 
 def test_alert_is_resolved_after_restart_as_another_cluster(web):

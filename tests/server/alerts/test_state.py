@@ -22,8 +22,8 @@ from rewinddb.server.alerts.state import (
 BEGINS_AFTER_S, ENDS_AFTER_S = 30, 60
 DELAYS = AlertDelays(BEGINS_AFTER_S, ENDS_AFTER_S)
 resolve_delay_s = DELAYS.resolve_delay_s
-GAP = Issue("backup_gap", "main", True, "Vault main lacks changes.", {"vault": "main"})
-OLD = Issue("backup_too_old", "all", False, "The newest backup is old.", {})
+GAP = Issue.critical("backup_gap", "main", "Vault main lacks changes.", {"vault": "main"})
+OLD = Issue.warning("backup_too_old", "all", "The newest backup is old.", {})
 
 
 class Simulation:
@@ -104,11 +104,11 @@ def test_unreachable_target_gets_missed_alerts():
     deliver, simulation.deliver_to = simulation.deliver_to, lambda target, critical_only: None
     simulation.pass_time(300, GAP)
     simulation.pass_time(7200)
-    [alert] = undelivered(simulation.alerts, "a", False)
+    [alert] = undelivered(simulation.alerts, "a", critical_only=False)
     assert alert.until_ms is not None
     deliver("a")
     assert simulation.received == [("a", "backup_gap", True)]
-    assert undelivered(simulation.alerts, "later", False) == [], (
+    assert undelivered(simulation.alerts, "later", critical_only=False) == [], (
         "who was added since hears of what there is, and of nothing else"
     )
     simulation.pass_time(10)

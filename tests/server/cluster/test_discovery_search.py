@@ -61,7 +61,7 @@ def test_restored_data_are_used_only_if_no_cluster_appeared():
         failing.callback(None)
         assert found == []
         network.servers.update(meanwhile)
-        restoring.callback(True)
+        restoring.callback(result=True)
         assert found == [expected]
 
 

@@ -40,9 +40,9 @@ def group(*members):
     return {one.member_id: one for one in members}
 
 
-NEAR = FollowerProgress(10_000, True)
-FAR = FollowerProgress(10_000 - CAUGHT_UP_ENTRIES - 1, True)
-SILENT = FollowerProgress(10_000, False)
+NEAR = FollowerProgress(10_000, is_active=True)
+FAR = FollowerProgress(10_000 - CAUGHT_UP_ENTRIES - 1, is_active=True)
+SILENT = FollowerProgress(10_000, is_active=False)
 
 
 def test_new_member_is_promoted_once_caught_up():
@@ -116,7 +116,7 @@ def after(conf, changes):
     if len(changes) == 1:
         tracker.membership, tracker.progress = simple(tracker, 1, tuple(changes))
     else:
-        tracker.membership, tracker.progress = enter_joint(tracker, 1, tuple(changes), True)
+        tracker.membership, tracker.progress = enter_joint(tracker, 1, tuple(changes), auto_leave=True)
         tracker.membership, tracker.progress = leave_joint(tracker, 1)
     return tracker.membership.conf_state()
 
@@ -166,10 +166,10 @@ def test_removal_needs_a_remaining_quorum():
 def test_successor_is_the_healthy_voter_with_the_longest_log():
     conf = ConfState(voters=(1, 2, 3, 4), learners=(5,))
     reach = {
-        2: FollowerProgress(10, True),
-        3: FollowerProgress(20, True),
-        4: FollowerProgress(90, False),
-        5: FollowerProgress(99, True),
+        2: FollowerProgress(10, is_active=True),
+        3: FollowerProgress(20, is_active=True),
+        4: FollowerProgress(90, is_active=False),
+        5: FollowerProgress(99, is_active=True),
     }
     assert choose_successor(conf, reach, [], 1) == 3
     assert choose_successor(conf, reach, [3], 1) == 2

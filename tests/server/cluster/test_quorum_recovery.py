@@ -33,7 +33,7 @@ def step(own=None, has_waited=False, is_flag_new=True, conf=CONF, **others):
 )
 def test_survivors_agree_on_one_founder(logs, is_flag_new):
     seen = {name: survivor(name, *logs[name]) if name in logs else empty(name) for name in NAMES}
-    steps = {name: recovery_step(seen[name], CONF, seen, False, is_flag_new) for name in logs}
+    steps = {name: recovery_step(seen[name], CONF, seen, has_waited=False, is_flag_new=is_flag_new) for name in logs}
     if len(logs) >= 3:
         assert {type(one) for one in steps.values()} == {ResumeMembership}
     else:

@@ -553,6 +553,6 @@ def test_snapshot_is_received_only_while_it_fits(pair, monkeypatch):
     assert not list(follower.directory.scratch().iterdir())
 
     disk[0] = source.size
-    snapshots.withhold(True)  # a refill must also leave room for writes
+    snapshots.withhold(is_withheld=True)  # a refill must also leave room for writes
     with pytest.raises(DiskFull):
         snapshots.create_sink(snapshot, source.size)

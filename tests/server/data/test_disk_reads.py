@@ -78,7 +78,9 @@ class Driver(QueryEntryPoint):
 
     def send(self, query, user="admin"):
         self.outcome = outcome = []
-        text = self.start(1, ReQLEncoder().encode([1, query, {}]).encode(), self.world.context(user, True))
+        text = self.start(
+            1, ReQLEncoder().encode([1, query, {}]).encode(), self.world.context(user, accepts_deferred=True)
+        )
         if text is not None:
             outcome.append(orjson.loads(text))
         return outcome

@@ -36,7 +36,7 @@ def reset_socket():
     poller = select.poll()
     poller.register(own, select.POLLERR)
     assert poller.poll(60_000)
-    own.setblocking(False)
+    own.setblocking(False)  # noqa: FBT003
     with own:
         yield own
 
@@ -130,7 +130,7 @@ def test_twisted_protocol_loses_its_connection(loop, answers):
     reactor = AsyncioSelectorReactor(loop)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()) as peer:
         with server.accept()[0] as own:
-            own.setblocking(False)
+            own.setblocking(False)  # noqa: FBT003
             reactor.adoptStreamConnection(own.fileno(), own.family, Factory.forProtocol(Recording))
         peer.sendall(b"data")
         peer.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))

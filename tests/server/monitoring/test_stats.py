@@ -47,8 +47,8 @@ class MonitoredWorld(SmallWorld):
         connections = Connections()
         sizes = {"cache_bytes": 1 << 20, "memtable_bytes": 0, "live_bytes": 5000, "file_bytes": 7000}
         issues = IssueRegistry()
-        issues.add(lambda env, identifier_format: [Issue("table_availability", "t", True, "It is gone.", {})])
-        issues.add(lambda env, identifier_format: [Issue("memory_error", "m", False, "It swaps.", {})])
+        issues.add(lambda env, identifier_format: [Issue.critical("table_availability", "t", "It is gone.", {})])
+        issues.add(lambda env, identifier_format: [Issue.warning("memory_error", "m", "It swaps.", {})])
         self.system.server_info = replace(
             self.system.server_info, driver_port=28015, cluster_port=29015, addresses=("small.example", "127.0.0.1")
         )

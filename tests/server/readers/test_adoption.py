@@ -13,7 +13,10 @@ from rewinddb.server.readers import adoption
 
 LIMIT = 1024
 FREE, RESERVE, FULL = 0, 680, 730  # descriptor numbers: within the budget, in the usable reserve, and beyond it
-MOVING, PINNED = HandoffState(Login("bob"), False), HandoffState(Login("bob"), False, is_pinned=True)
+MOVING, PINNED = (
+    HandoffState(Login("bob"), one_at_a_time=False),
+    HandoffState(Login("bob"), one_at_a_time=False, is_pinned=True),
+)
 
 
 @pytest.mark.parametrize(

@@ -82,7 +82,7 @@ class Served(SmallWorld):
         login = login or self.service.clients.logins.create(user, is_confirmed=True)
         wire = SimpleNamespace(is_closed=False, write=lambda data: None, get_write_buffer_size=lambda: 0)
         wire.close = wire.abort = lambda: setattr(wire, "is_closed", True)
-        Connection(self.service.clients, HandoffState(login, False)).connected(
+        Connection(self.service.clients, HandoffState(login, one_at_a_time=False)).connected(
             wire, ("10.0.0.7", 4711), lambda: "10.0.0.1"
         )
         return wire
@@ -173,7 +173,7 @@ def test_login_waits_for_a_current_catalog(served):
     assert old.written == new.written == b""
     served.set_password("admin", "new")
     for done in served.confirming:
-        done(True)
+        done(True)  # noqa: FBT003
     assert old.written.startswith(b"ERROR")
     assert new.written == b"SUCCESS\0"
 
@@ -181,7 +181,7 @@ def test_login_waits_for_a_current_catalog(served):
 @pytest.mark.parametrize("is_confirmed_later", [False, True])
 def test_password_change_closes_only_unconfirmed_logins(served, is_confirmed_later):
     wire = served.begin_login(b"")
-    served.confirming.pop()(False)
+    served.confirming.pop()(False)  # noqa: FBT003
     assert wire.written == b"SUCCESS\0"
     served.service.clients.logins.tick()
     served.confirming.pop()(is_confirmed_later)
@@ -197,6 +197,6 @@ def test_only_admin_logs_in_before_the_first_contact_with_a_leader(served):
     first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": "n,,n=ann,r=1"}
     connection.data_received(struct.pack("<I", MAGIC_V1_0) + json.dumps(first).encode() + b"\0")
     for done in served.confirming:
-        done(False)
+        done(False)  # noqa: FBT003
     assert admin.written == b"SUCCESS\0"
     assert json.loads(ann.written.split(b"\0")[1])["error_code"] == 20

@@ -56,7 +56,7 @@ def clients():
 
 @pytest.fixture
 def from_reader(clock, clients):
-    return clients.connections, ReaderPlacement(clients, send, clock, False, clock.seconds)
+    return clients.connections, ReaderPlacement(clients, send, clock, forwards_scans=False, seconds=clock.seconds)
 
 
 def test_writing_connections_move_to_the_server(from_reader, clock):
@@ -128,7 +128,10 @@ def test_blocking_query_is_separated_from_others(clients, clock):
     gets, heavy, _ = clients.connections.values()
     gets.inline_count = 10
     scanner = SimpleNamespace(send_connection=send)
-    for placement in (ReaderPlacement(clients, send, clock, True), ServerPlacement(clients, lambda: scanner)):
+    for placement in (
+        ReaderPlacement(clients, send, clock, forwards_scans=True),
+        ServerPlacement(clients, lambda: scanner),
+    ):
         placement.on_long_step(1)
         assert (heavy.handoff_target, gets.handoff_target) == (send, None)
         heavy.handoff_target = None
@@ -136,7 +139,7 @@ def test_blocking_query_is_separated_from_others(clients, clock):
     placement.on_long_step(1)  # writes belong to the server
     placement.on_long_step("the server's own work")
     assert heavy.handoff_target is None
-    ReaderPlacement(clients, send, clock, False, clock.seconds).on_long_step(
+    ReaderPlacement(clients, send, clock, forwards_scans=False, seconds=clock.seconds).on_long_step(
         1
     )  # the query stays and the other connections leave
     clock.advance(0)

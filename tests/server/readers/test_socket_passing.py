@@ -11,7 +11,13 @@ from rewinddb.server.readers.socket_passing import SocketPassing
 
 def test_sockets_arrive_in_order_with_their_state():
     server, reader = map(SocketPassing, socket.socketpair())
-    states = [None, HandoffState(Login("admin"), False), HandoffState(Login("ü" * 3000), True), None, 7]
+    states = [
+        None,
+        HandoffState(Login("admin"), one_at_a_time=False),
+        HandoffState(Login("ü" * 3000), one_at_a_time=True),
+        None,
+        7,
+    ]
     drivers = [socket.socketpair() for _ in states]
     for (end, _), state in zip(drivers, states, strict=True):
         assert server.send(end.fileno(), state)

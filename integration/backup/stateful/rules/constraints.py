@@ -271,7 +271,9 @@ class ConstraintRules(Machine):
     def write_constrained_in_branch(self):
         name = self.table.full_name
         config = self.run_in_branch(read_configuration(name))
-        require_equal(config, configuration(self.checks_in_branch, True), "constraints-changed", "a.c in the branch")
+        require_equal(
+            config, configuration(self.checks_in_branch, is_paused=True), "constraints-changed", "a.c in the branch"
+        )
         rows = self.branch.rows[name]
         new = {"id": -1, "u": self.choose([*(row["u"] for row in rows.values()), *VALUES]), "at": PAST}
         self.log(f"in the branch: write {new} to a.c")
@@ -285,7 +287,7 @@ class ConstraintRules(Machine):
         super().check_state()
         if self.table is None:
             return
-        expected = {copy.full_name: configuration(checks, True) for copy, checks in self.copies.items()}
+        expected = {copy.full_name: configuration(checks, is_paused=True) for copy, checks in self.copies.items()}
         expected[self.table.full_name] = configuration(self.checks, self.is_paused)
         actual = self.server.run(r.expr({name: read_configuration(name) for name in expected}))
         require_equal(actual, expected, "constraints-changed", "the configurations of a.c and its copies")

@@ -33,7 +33,7 @@ class TimeTravelRules(Machine):
             is_plain = self.model.table_named(name) is state.table and not state.table.was_restored
             require(not (may_read and is_plain), "permission-lost", f"{user} could not read the past of {name}")
         except ReqlOpFailedError as error:
-            require(False, "at-wrong-rows", error.message)
+            require(False, "at-wrong-rows", error.message)  # noqa: FBT003
         else:
             require(may_read, "permission-gained", f"{user} read the past of {state.table}")
             require_equal(rows, state.rows, "at-wrong-rows", f"{name} at {target}")

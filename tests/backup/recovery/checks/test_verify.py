@@ -370,11 +370,11 @@ def test_uncopyable_image_is_reported_and_others_are_copied(vault, tmp_path, key
 def test_only_the_owning_cluster_may_write(url):
     vault = OfflineVault(url)
     with pytest.raises(VaultUnavailable):
-        prepare_for_writing(vault, "c1", True, 1)
-    prepare_for_writing(vault, "c1", False, 1)
-    prepare_for_writing(vault, "c1", True, 1)
+        prepare_for_writing(vault, "c1", is_known=True, time_ms=1)
+    prepare_for_writing(vault, "c1", is_known=False, time_ms=1)
+    prepare_for_writing(vault, "c1", is_known=True, time_ms=1)
     with pytest.raises(UnfitArchive):
-        prepare_for_writing(vault, "c2", True, 1)
+        prepare_for_writing(vault, "c2", is_known=True, time_ms=1)
 
 
 def test_empty_mount_point_is_not_a_healthy_vault(tmp_path):

@@ -131,7 +131,7 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
     _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "back", ignore_progress)
-    assert missing_data == MissingData(("shop.notes",), 0, False)
+    assert missing_data == MissingData(("shop.notes",), 0, has_users=False)
     assert "shop.notes" in " ".join(missing_data.in_words())
     [image] = list_contents(vault).images
     name = f"images/{image.image}/manifest"
@@ -142,7 +142,7 @@ def test_missing_data_is_reported(tmp_path: Path, vault: Vault, shop: History) -
     parts = plan_partial_restore(vault, LATEST)
     assert parts is not None
     _, missing_data = rebuild_from_partial_backups(parts, tmp_path / "again", ignore_progress)
-    assert missing_data == MissingData((), 1, False)
+    assert missing_data == MissingData((), 1, has_users=False)
     assert "1 more" in " ".join(missing_data.in_words())
     shop.write((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
     shop.ship(vault)
@@ -245,7 +245,7 @@ def test_each_table_comes_from_newest_backup(tmp_path: Path) -> None:
     assert rows_in(tmp_path / "back") == {table_id: past.state(6)[1][table_id] for table_id in (1, 2, 5)}
     assert rebuilt.counts == {1: 3, 2: 2, 5: 0}
     assert (rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms, rebuilt.entries) == (6, 2, 6000, 4)
-    assert (rebuilt.catalog.next_id, missing_data) == (8, MissingData(("shop.events",), 0, False))
+    assert (rebuilt.catalog.next_id, missing_data) == (8, MissingData(("shop.events",), 0, has_users=False))
     assert open_in(tmp_path) == []
     earlier = plan_partial_restore(past.vault, parse_recovery_target("index:4", 0))
     assert earlier is not None and [one.plan.image.image for one in earlier.planned] == ["image-4", "image-2"]

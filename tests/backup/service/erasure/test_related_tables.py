@@ -97,7 +97,7 @@ def test_keys_are_not_kept_for_a_copy_that_never_had_them(tables):
     tables.restore_keys(1, other, b"key")
     tables.restore(other, "other", as_of=before)
     found = graph(tables)
-    assert found.may_forget_keys(other, *found.cover("db.t", KEYS, True))
+    assert found.may_forget_keys(other, *found.cover("db.t", KEYS, with_copies=True))
 
 
 def test_copies_of_copies_are_covered_and_a_live_source_is_named(tables):
@@ -136,7 +136,7 @@ def test_each_key_is_followed_by_itself_and_only_forwards_in_time(tables):
     tables.restore_keys(1, other, b"key")
     tables.restore(other, "earlier", as_of=before)
     later = tables.restore(other, "later")
-    planned = graph(tables).cover("db.t", KeyDigests.of("secret", [b"key", b"unmoved"]), True)
+    planned = graph(tables).cover("db.t", KeyDigests.of("secret", [b"key", b"unmoved"]), with_copies=True)
     assert {b"key" in one.keys: (len(one.keys.digests), set(one.covered)) for one in planned} == {
         True: (1, {1, other, later}),
         False: (1, {1}),
@@ -156,7 +156,7 @@ def test_tables_that_earlier_release_replaced_are_known_by_uuid(tables):
     tables.apply(successor_effect(tables.catalog, "gone", tables.uuids[1]))
     tables.apply(successor_effect(tables.catalog, "unrelated", "other"))
     found = graph(tables)
-    assert found.replaced_uuids(*found.cover("db.t", KEYS, True)) == ("gone",)
+    assert found.replaced_uuids(*found.cover("db.t", KEYS, with_copies=True)) == ("gone",)
 
 
 def test_branch_covers_its_own_restores_copies_and_migrations(tables):

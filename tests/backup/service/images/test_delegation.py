@@ -21,9 +21,15 @@ def test_candidates_are_the_other_responsive_members():
         member_status_fields=lambda member: {"health": member.name, "lag_entries": 7},
     )
     assert list(candidates(cluster)) == [
-        ImageCandidate(4, "ok", True, False, 27, False, 0),
-        ImageCandidate(5, "building indexes", True, True, 7, False, 1),
-        ImageCandidate(6, "catching up", False, False, 7, True, 0),
+        ImageCandidate(
+            4, "ok", is_healthy=True, is_learner=False, lag_entries=27, is_disk_low=False, indexes_waiting=0
+        ),
+        ImageCandidate(
+            5, "building indexes", is_healthy=True, is_learner=True, lag_entries=7, is_disk_low=False, indexes_waiting=1
+        ),
+        ImageCandidate(
+            6, "catching up", is_healthy=False, is_learner=False, lag_entries=7, is_disk_low=True, indexes_waiting=0
+        ),
     ]
 
 

@@ -27,8 +27,11 @@ LEADER = 1
 
 
 def spec(*names):
-    vaults = [ImageDestination({"name": name, "url": f"file:///{name}"}, True, LABEL) for name in names or ("main",)]
-    return ImageSpec(vaults, [], 0, False, 100)
+    vaults = [
+        ImageDestination({"name": name, "url": f"file:///{name}"}, is_known=True, label=LABEL)
+        for name in names or ("main",)
+    ]
+    return ImageSpec(vaults, [], 0, hold=False, from_index=100)
 
 
 class Follower(CaptureServer):

@@ -1,7 +1,5 @@
 """The cache of open points in time: sharing, limits and eviction."""
 
-import shutil
-
 import pytest
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, maybeDeferred, succeed
@@ -12,6 +10,7 @@ from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -92,7 +91,7 @@ class Bench:
         self.removed = []
 
         def in_thread(call, place, *arguments):
-            if call is shutil.rmtree:
+            if call is remove_tree:
                 self.removed.append(place.name)
             return maybeDeferred(call, place, *arguments)
 

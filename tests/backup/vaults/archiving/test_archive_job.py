@@ -397,7 +397,7 @@ def test_idle_log_is_marked_and_merged_periodically(server, clock, monkeypatch):
 
         return act
 
-    server.run(None, at(101), at(110), at(112), at(159, False), at(161), at(220), at(222), at(222))
+    server.run(None, at(101), at(110), at(112), at(159, is_quiet=False), at(161), at(220), at(222), at(222))
     assert [marks for marks, _ in seen] == [[], [101], [101], [112], [112], [161], [220], [220]]
     assert [renewal for _, renewal in seen] == [0, 0, 1, 1, 5, 5, 8, 8] and merged_s == [100, 161, 222]
     assert vault.label()["created_ms"] == 7000 and clock.slept == [] and server.events(SegmentRewritten) == []

@@ -565,7 +565,7 @@ def test_token_outlives_the_members_that_received_it(world, original):
 
 @pytest.mark.parametrize("attempt", ["check", "acquire"])
 def test_next_leader_takes_over_at_once_after_tokens_could_not_be_written(world, original, monkeypatch, attempt):
-    def refuse(*arguments):
+    def refuse(*arguments, **options):
         raise VaultUnavailable("No space left on device")
 
     follower = world.folder("b")

@@ -112,7 +112,7 @@ def shipper_to(vault, log, time=None, slice_bytes=40):
 
 def begun(vault, log, is_last_writer=True, **options):
     shipper = shipper_to(vault, log, **options)
-    shipper.begin(False, 0, log.known, lambda index: is_last_writer)
+    shipper.begin(is_known=False, start_after=0, known=log.known, wrote=lambda index: is_last_writer)
     return shipper
 
 
@@ -140,7 +140,7 @@ def test_log_is_archived_and_resumed(url, log, encrypted):
     assert shipped_entries(vault) == 20
     log.write(5)
     again = shipper_to(OfflineVault(url, keyring=keyring), log)
-    again.begin(True, 0, log.known)
+    again.begin(is_known=True, start_after=0, known=log.known)
     assert again.shipped_index == 20
     ship_all(again, log)
     assert shipped_entries(vault) == 25
@@ -158,7 +158,7 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
         shipper = shipper_to(vault, log)
         for _ in range(40):
             try:
-                shipper.begin(False, 0, log.known)
+                shipper.begin(is_known=False, start_after=0, known=log.known)
                 ship_all(shipper, log)
                 break
             except (VaultUnavailable, UnfitArchive):
@@ -214,9 +214,9 @@ def test_other_history_is_refused(url, log):
     other.write(19)
     other.records.append(Record(int(Kind.ENTRY), 2, 20, encode([], 1)))
     with pytest.raises(HistoryMismatch):
-        shipper_to(OfflineVault(url), other).begin(True, 0, other.known)
+        shipper_to(OfflineVault(url), other).begin(is_known=True, start_after=0, known=other.known)
     with pytest.raises(UnfitArchive, match="belongs to the cluster"):
-        Shipper(OfflineVault(url), log, "c2", Time().ms, Time()).begin(False, 0, log.known)
+        Shipper(OfflineVault(url), log, "c2", Time().ms, Time()).begin(is_known=False, start_after=0, known=log.known)
 
 
 @pytest.mark.parametrize("is_same", [True, False])
@@ -252,13 +252,13 @@ def test_truncated_segment_is_rewritten(tmp_path, log):
 
     damage()
     again = shipper_to(vault, log)
-    again.begin(True, 0, log.known)
+    again.begin(is_known=True, start_after=0, known=log.known)
     assert again.shipped_index < 20
     ship_all(again, log)
     assert shipped_entries(vault) == 20
     damage()
     with pytest.raises(UnfitArchive):  # nobody has it any more
-        shipper_to(vault, Log(first=21)).begin(True, 0, Known(21, 21, [(1, 1)]))
+        shipper_to(vault, Log(first=21)).begin(is_known=True, start_after=0, known=Known(21, 21, [(1, 1)]))
     assert len(list_segments(vault)) > 1
 
 
@@ -292,7 +292,7 @@ def test_partial_segment_of_this_attempt_is_rewritten(tmp_path, log):
 
 def test_location_without_its_label_is_not_a_new_vault(url, log):
     with pytest.raises(VaultUnavailable, match="mounted"):
-        shipper_to(OfflineVault(url), log).begin(True, 0, log.known)
+        shipper_to(OfflineVault(url), log).begin(is_known=True, start_after=0, known=log.known)
 
 
 @pytest.mark.parametrize("is_writing", [False, True])
@@ -324,7 +324,7 @@ def test_writes_to_an_unmounted_vault_do_not_count(tmp_path, log, is_writing):
     assert not place.exists()
     elsewhere.rename(place)
     again = shipper_to(OfflineVault(f"file://{place}"), log)
-    again.begin(True, 0, log.known)
+    again.begin(is_known=True, start_after=0, known=log.known)
     ship_all(again, log)
     assert shipped_entries(OfflineVault(f"file://{place}")) == 20
 
@@ -346,7 +346,7 @@ def test_older_copy_of_the_vault_is_refilled(tmp_path, log, is_quiet):
     with pytest.raises(LastSegmentMissing, match="up to entry 20:"):
         shipper.mark(20, 5000) if is_quiet else shipper.ship(log.known)
     assert sorted(place.rglob("*")) == before
-    shipper.begin(True, 0, log.known)
+    shipper.begin(is_known=True, start_after=0, known=log.known)
     assert 0 < shipper.shipped_index < 20
     ship_all(shipper, log)
     assert shipped_entries(vault) == log.known.last_index
@@ -475,7 +475,7 @@ def test_damaged_start_is_rewritten_from_where_the_vault_began(url):
     log.write(10)
     vault = OfflineVault(url)
     shipper = shipper_to(vault, log, slice_bytes=10_000)
-    shipper.begin(False, 49, log.known)
+    shipper.begin(is_known=False, start_after=49, known=log.known)
     shipper.ship(log.known)
     [piece] = list_segments(vault)
     vault.delete(piece.name)
@@ -621,16 +621,16 @@ def test_late_segment_of_a_former_lease_holder_is_deleted(url, log, late_entries
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
     heir = shipper_to(vault, mine)
-    heir.begin(True, 0, mine.known)
+    heir.begin(is_known=True, start_after=0, known=mine.known)
     ship_all(heir, mine)
     log.records = go_on(log, 2, late_entries).records
     ship_all(former, log)
     again = shipper_to(OfflineVault(url), mine)
     if late_entries > 5:
         with pytest.raises(HistoryMismatch):
-            again.begin(True, 0, mine.known)
+            again.begin(is_known=True, start_after=0, known=mine.known)
     assert sum(late.last_index - late.first_index + 1 for late in again.remove_late(mine.known)) == late_entries
-    again.begin(True, 0, mine.known)
+    again.begin(is_known=True, start_after=0, known=mine.known)
     assert again.shipped_index == 25 and shipped_entries(vault) == 25
     assert list_contents(vault).histories == () and again.remove_late(mine.known) == []
 
@@ -664,7 +664,7 @@ class Turn:
 
     def verify(self):
         if not self.is_mine:
-            raise LeaseHeld("It is another server's turn.", False)
+            raise LeaseHeld("It is another server's turn.", is_seen=False)
 
     def stored(self):
         return sorted((*self.vault.names("log"), *self.vault.names("marks")))
@@ -685,7 +685,7 @@ def test_nothing_is_written_or_deleted_without_the_lease(url):
     log.write(MIN_MERGE_SEGMENTS + 5)
     turn = Turn(vault)
     shipper = Shipper(vault, log, "c1", time.ms, time, 10, turn)
-    shipper.begin(False, 0, log.known)
+    shipper.begin(is_known=False, start_after=0, known=log.known)
     assert turn.is_asked_for(lambda: shipper.ship(log.known))
     ship_all(shipper, log)
     for time_ms in (1_000_000, 2_000_000):
@@ -706,7 +706,7 @@ def test_only_the_lease_holder_deletes_late_segments(url, log):
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
     heir = Shipper(vault, mine, "c1", time.ms, time, 40, turn)
-    heir.begin(True, 0, mine.known)
+    heir.begin(is_known=True, start_after=0, known=mine.known)
     ship_all(heir, mine)
     log.records = go_on(log, 2, 1).records
     ship_all(former, log)
@@ -719,7 +719,7 @@ def test_late_segment_is_kept_while_its_counterpart_is_damaged(url, log):
     former = begun(vault, log, slice_bytes=1000)
     ship_all(former, log)
     heir = shipper_to(vault, mine, slice_bytes=1000)
-    heir.begin(True, 0, mine.known)
+    heir.begin(is_known=True, start_after=0, known=mine.known)
     ship_all(heir, mine)
     own = list_segments(vault)[-1]
     log.records = go_on(log, 2, 1).records
@@ -826,7 +826,7 @@ def test_damaged_segments_at_the_end_are_replaced_unless_repaired_meanwhile(log)
         corrupt_object(vault, name)
     shipper = begun(vault, log, slice_bytes=1000)
     corrupt_object(vault, names[1])  # as it was
-    shipper.begin(True, 0, log.known)
+    shipper.begin(is_known=True, start_after=0, known=log.known)
     ship_all(shipper, log)
     assert spans(list_segments(vault)) == [(1, 3), (4, 6), (7, 20)]
 
@@ -841,7 +841,7 @@ def test_larger_of_two_segments_with_the_same_end_is_checked(log):
 
 def test_segment_that_does_not_read_back_is_removed(log):
     class Spoiling(OfflineVault):
-        def put_stored(self, name, stored, *more):
+        def put_stored(self, name, stored, *more, **options):
             super().put_stored(name, stored[:-1], *more)
 
     vault = Spoiling(new_vault().url)
@@ -887,7 +887,7 @@ def test_lost_last_segment_is_noticed_among_others(log):
     with pytest.raises(LastSegmentMissing, match="up to entry 5:"):
         shipper.ship(log.known)
     vault.delete(segment_name(6, 6).name)
-    shipper.begin(True, 0, log.known)
+    shipper.begin(is_known=True, start_after=0, known=log.known)
     assert shipper.ship(log.known).last_index == 8 and shipped_entries(vault) == 8
 
 
@@ -911,7 +911,7 @@ def test_truncated_segment_is_replaced_only_if_the_wal_has_all_of_it(log, first,
     turn = Turn(vault)
     time = Time()
     shipper = Shipper(vault, log, "c1", time.ms, time, 20, turn)
-    shipper.begin(True, 0, log.known)
+    shipper.begin(is_known=True, start_after=0, known=log.known)
     for span in ((4, 6), (10, 12)):
         replace_stored(vault, segment_name(*span).name, b"")
     time.s += REFRESH_INTERVAL_S

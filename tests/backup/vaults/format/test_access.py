@@ -123,10 +123,10 @@ def test_damaged_label_is_ignored_without_an_expected_cluster():
 def test_new_vault_is_claimed_once():
     new_vault().delete("vault.json")
     vault = OfflineVault(ROW["url"])
-    prepare_for_writing(vault, CLUSTER, False, 77)
+    prepare_for_writing(vault, CLUSTER, is_known=False, time_ms=77)
     label = vault.label()
     assert label == {"format": 1, "id": label["id"], "cluster_id": CLUSTER, "created_ms": 77}
-    prepare_for_writing(vault, CLUSTER, False, 78)
+    prepare_for_writing(vault, CLUSTER, is_known=False, time_ms=78)
     assert vault.label() == label
 
 

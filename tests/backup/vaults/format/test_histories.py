@@ -47,7 +47,7 @@ class Server:
         self.records = list(copied)
         self.vault = vault
         self.shipper = Shipper(vault, self, "c1", lambda: 1, lambda: 1.0, slice_bytes=slice_bytes)
-        self.shipper.begin(False, 0, self.known)
+        self.shipper.begin(is_known=False, start_after=0, known=self.known)
 
     @property
     def known(self):

@@ -64,7 +64,7 @@ def take(history, tmp_path, vault, name="one"):  # noqa: F811
     place = tmp_path / f"checkpoint-{name}"
     history.machine.checkpoint(place)
     request = CaptureImage(
-        vault=VaultRef(parse_access(vault), True), cluster_id=CLUSTER, label=None, writer=ServerJob(tmp_path)
+        vault=VaultRef(parse_access(vault), is_known=True), cluster_id=CLUSTER, label=None, writer=ServerJob(tmp_path)
     )
     return vault_jobs.capture(request, Pipe(WriteImage(place, CaptureRequest(name, CLUSTER, 1, 5, "1"), hold=False)))
 

@@ -7,7 +7,7 @@ from rewinddb.backup.vaults.planning.successors import cluster_location
 
 URL = "s3://b/prod"
 A, B, C = "aaaaaaaa-1", "bbbbbbbb-2", "cccccccc-3"
-FIRST = ClusterArchive(URL, A, "", 0, 100_000, True)
+FIRST = ClusterArchive(URL, A, "", 0, 100_000, has_backup=True)
 
 
 def archive(cluster_id, predecessor, created_s, end_s, has_backup=True):

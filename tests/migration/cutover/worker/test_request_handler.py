@@ -56,7 +56,7 @@ def requester(source, user="admin"):
 
 
 def hooks_of(run) -> dict[str, Any]:
-    return {table.id: table.write_hook for table in run(ReadInventory(False)).tables.values()}
+    return {table.id: table.write_hook for table in run(ReadInventory(counts_rows=False)).tables.values()}
 
 
 def create_tables(source: WholeServer) -> list[str]:
@@ -79,7 +79,7 @@ def test_write_block_rejects_writes_and_original_hooks_are_restored(source):
     for table in (ROWS, PLAIN):
         refused = source.ask(table.insert({"id": 1}))
         assert refused["errors"] == 1 and "new:28015" in refused["first_error"]
-    assert all(table.is_blocked for table in run(ReadInventory(False)).tables.values())
+    assert all(table.is_blocked for table in run(ReadInventory(counts_rows=False)).tables.values())
     assert isinstance(run(BlockWrites(hooks, "new:28015")), RewindError)
     assert run(UnblockWrites(hooks, restores_missing=False)) is None
     assert source.ask(ROWS.insert({"id": 1}), ROWS.get(1)) == {"id": 1, "hooked": True}
@@ -120,7 +120,7 @@ def test_inventory_has_indexes_row_counts_and_grants(source):
     source.ask(ROWS.insert([{}, {}]), ROWS.index_create("n"), ROWS.index_wait())
     source.ask(r.db("rethinkdb").table("users").insert({"id": "app", "password": "pw"}))
     source.ask(ROWS.grant("app", {"read": True}), r.db("rethinkdb").table("stats").grant("app", {"read": False}))
-    found = requester(source)(ReadInventory(True, uncounted=[plain_id]))
+    found = requester(source)(ReadInventory(counts_rows=True, uncounted=[plain_id]))
     assert {name: table.rows for name, table in found.tables.items()} == {"test.rows": 2, "test.plain": None}
     assert found.tables["test.rows"].indexes["n"].is_ready
     assert found.users["app"].grants == {"test.rows": {"read": True}, "rethinkdb.stats": {"read": False}}

@@ -69,10 +69,10 @@ class Simulation:
         assert self.comparison.next_request() is None or request is None
         if isinstance(request, ReadRange):
             after, upto = request.after, request.upto
-            self.source.reading = Reading(self.source, lambda key: in_range(key, after, upto), True)
+            self.source.reading = Reading(self.source, lambda key: in_range(key, after, upto), as_digest=True)
         elif isinstance(request, FetchRows):
             keys = request.keys
-            self.source.reading = Reading(self.source, lambda key: key in keys, False)
+            self.source.reading = Reading(self.source, lambda key: key in keys, as_digest=False)
 
     def run(self, writes: float) -> None:
         for _ in range(100_000):

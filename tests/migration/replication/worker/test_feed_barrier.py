@@ -58,7 +58,7 @@ class Source:
             self.responses.append(partial(self.receive, rows))
 
     def receive(self, rows):
-        self.requests.append(partial(setattr, self, "is_batch_requested", True))
+        self.requests.append(partial(setattr, self, "is_batch_requested", True))  # noqa: FBT003
         self.delivered += rows
         self.barrier.on_batch(rows, int(rows * BATCH_BYTES / BATCH_ROWS / 3.25))
 

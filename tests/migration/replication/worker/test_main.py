@@ -126,7 +126,7 @@ def test_commands_control_feeds_and_reads(source):
         pipe.until(messages.Heartbeat)
         yield messages.SetTables([schema], [])
         feed = pipe.until(messages.FeedOpened).feed
-        yield messages.Read(schema.id, feed, False, key_range())
+        yield messages.Read(schema.id, feed, is_comparison=False, request=key_range())
         yield messages.Acknowledge(pipe.until(messages.RowBlock).size)
         yield messages.RequestBarrier(3, [schema.id])
         assert pipe.until(messages.BarrierPassed).number == 3
@@ -143,7 +143,7 @@ def test_commands_control_feeds_and_reads(source):
         [schema] = pipe.until(messages.SourceCatalog).tables
         assert schema.name == "renamed"
         yield messages.SetTables([schema], [])
-        yield messages.Read(schema.id, feed, False, fetch(1))
+        yield messages.Read(schema.id, feed, is_comparison=False, request=fetch(1))
         pipe.until(messages.ReadItems)
         yield messages.SetTables([], [])
         assert pipe.until(messages.FeedClosed).feed == feed

@@ -189,7 +189,7 @@ class Simulation:
         else:
             keys = request.keys
             self.fetched += len(keys)
-            self.source.reading = Reading(self.source, lambda key: key in keys, False)
+            self.source.reading = Reading(self.source, lambda key: key in keys, as_digest=False)
 
     def check(self) -> None:
         if self.merge.is_in_sync and not any(self.source.feed):
@@ -323,10 +323,10 @@ def test_range_is_read_whole_if_half_is_missing(there: int, is_whole: bool) -> N
 def test_next_range_is_pipelined_and_rows_are_counted() -> None:
     merge = TableMerge(Copy(), digest, range_rows=2)
     assert (merge.next_request(), merge.next_request(), merge.reads_in_flight) == (FindRangeEnd(None, 2), None, 1)
-    assert merge.on_range_end(2, KEYS[1]) == [FindRangeEnd(KEYS[1], 2), ReadRange(None, KEYS[1], True)]
-    assert (merge.on_range_end(2, KEYS[3]), merge.reads_in_flight) == ([ReadRange(KEYS[1], KEYS[3], True)], 2)
+    assert merge.on_range_end(2, KEYS[1]) == [FindRangeEnd(KEYS[1], 2), ReadRange(None, KEYS[1], is_whole=True)]
+    assert (merge.on_range_end(2, KEYS[3]), merge.reads_in_flight) == ([ReadRange(KEYS[1], KEYS[3], is_whole=True)], 2)
     assert merge.next_request() == FindRangeEnd(KEYS[3], 2)
-    assert merge.on_range_end(1, None) == [ReadRange(KEYS[3], None, True)]
+    assert merge.on_range_end(1, None) == [ReadRange(KEYS[3], None, is_whole=True)]
     assert (merge.next_request(), merge.reads_in_flight) == (None, 3)
     counted = []
     for keys in (KEYS[:2], KEYS[2:4], KEYS[4:5]):

@@ -20,7 +20,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import unpack_rows
 from tests.migration.replication.worker.kit import key_range
 
-READ = Read("t", 1, False, key_range())
+READ = Read("t", 1, is_comparison=False, request=key_range())
 MIB = 1 << 20
 
 

@@ -27,7 +27,7 @@ from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.migration.replication.worker.kit import WAIT_S, Events, fetch, key_range, range_end
 
 FEED = 7
-COMPLETE = ReadComplete("t", FEED, False)
+COMPLETE = ReadComplete("t", FEED, is_comparison=False)
 
 
 class Harness(Events):
@@ -152,7 +152,7 @@ def test_unreachable_source_is_reported_and_retried(monkeypatch):
 def test_probe_targets_the_shard_being_read(monkeypatch, read, key):
     harness = Harness(monkeypatch, is_used=[True])
 
-    assert [harness.read(read), harness.next()] == [ThrottleChanged(True), COMPLETE]
+    assert [harness.read(read), harness.next()] == [ThrottleChanged(is_throttled=True), COMPLETE]
 
     probes = harness.peer.queries_ending_in("get")
     assert len(probes) > MIN_SAMPLES and str(probes[-1]) == str(r.table("t").get(key))
@@ -162,13 +162,13 @@ def test_probe_targets_the_shard_being_read(monkeypatch, read, key):
 def test_throttle_changes_are_reported_and_probe_reconnects(monkeypatch):
     is_used = [True]
     harness = Harness(monkeypatch, is_used=is_used)
-    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(True), COMPLETE]
+    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(is_throttled=True), COMPLETE]
 
     harness.peer.connections[-1].close()
     assert (harness.read(fetch(1)), harness.peer.open_connections) == (COMPLETE, 2)
 
     is_used[0], harness.now_s = False, harness.now_s + 60
-    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(False), COMPLETE]
+    assert [harness.read(fetch(1)), harness.next()] == [ThrottleChanged(is_throttled=False), COMPLETE]
 
 
 def test_rate_limit_is_kept(monkeypatch):
@@ -194,6 +194,6 @@ def test_batch_limit_accounts_for_cpu_shards(monkeypatch, shards, batches, next_
 
     monkeypatch.setattr(range_reader, "read_rows", read_rows)
 
-    assert harness.read(key_range()) == ThrottleChanged(True)
+    assert harness.read(key_range()) == ThrottleChanged(is_throttled=True)
     assert harness.next() == harness.read(key_range()) == COMPLETE
     assert limits == [THROTTLED_BATCH_ROWS // RETHINKDB_CPU_SHARDS, next_limit]

@@ -21,7 +21,7 @@ class Server:
     def __init__(self, request):
         self.rows, self.events = {}, []
         self._outbox = EventOutbox(self._receive)
-        self.add = range_reader.ReadResponse(self._outbox, Read("t", 1, False, request), "id").add
+        self.add = range_reader.ReadResponse(self._outbox, Read("t", 1, is_comparison=False, request=request), "id").add
 
     def _receive(self, event):
         self.events.append(type(event))

@@ -67,7 +67,7 @@ class Harness(Events):
 
     def read(self, request, kind):
         """Returns the next event of this class."""
-        self.reader.submit(Read(self.opened.table, self.opened.feed, False, request))
+        self.reader.submit(Read(self.opened.table, self.opened.feed, is_comparison=False, request=request))
         return self.until(kind)
 
     def items(self, request):
