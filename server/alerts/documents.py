@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from msgspec import field
 
-from rewinddb.model.documents import Collection, Document
+from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.jobs.documents import Timestamp
 
@@ -39,6 +39,12 @@ class TargetStatus(Document, frozen=True, kw_only=True):
     delivered: Timestamp | None
 
 
+# The states of an alert that a target can receive. The stored format gives a severity relative to the first one.
+FIRING: Final = "began"  # open, at the severity at which it first fired
+SEVERITY_CHANGED: Final = "changed"  # open, at the other severity
+RESOLVED: Final = "ended"
+
+
 class Alert(Document, frozen=True, kw_only=True, omit_defaults=True):
     """An issue that has lasted long enough to be reported.
 
@@ -65,6 +71,24 @@ class Alert(Document, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def is_open(self) -> bool:
         return self.until_ms is None
+
+    @property
+    def open_state(self) -> str:
+        return SEVERITY_CHANGED if self.is_changed else FIRING
+
+    @property
+    def began_critical(self) -> bool:
+        return not self.critical if self.is_changed else self.critical
+
+    def with_severity(self, *, critical: bool) -> Alert:
+        return replace(self, critical=critical, is_changed=critical != self.began_critical)
+
+    def is_critical_at(self, target: str) -> bool:
+        """The severity at which a target has this alert open, or else the current one."""
+        received = self.delivered.get(target)
+        if received == FIRING:
+            return self.began_critical
+        return not self.began_critical if received == SEVERITY_CHANGED else self.critical
 
 
 class Notification(Alert, frozen=True, kw_only=True):

@@ -21,10 +21,17 @@ from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed
-from rewinddb.server.alerts.documents import ALERTS, DESTRUCTIVE_QUERY, Alert, AlertTarget, Notification, TargetStatus
+from rewinddb.server.alerts.documents import (
+    ALERTS,
+    DESTRUCTIVE_QUERY,
+    RESOLVED,
+    Alert,
+    AlertTarget,
+    Notification,
+    TargetStatus,
+)
 from rewinddb.server.alerts.messages import ALERTMANAGER, PAGERDUTY, AlertSource
 from rewinddb.server.alerts.state import (
-    RESOLVED,
     AlertDebouncer,
     AlertDelays,
     group_issues,

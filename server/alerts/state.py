@@ -4,8 +4,7 @@
     escalates    once it has been critical for `begin_after_s`; it is a warning again after `end_after_s`
     resolves     once it has been absent for `end_after_s`; twice as long each time it returns within FLAP_WINDOW_MS
 
-An open alert is in state FIRING at its first severity, and in state SEVERITY_CHANGED at the other one. A target is
-notified whenever the state differs from the one that it last received. This module does no I/O.
+A target is notified whenever an alert's state differs from the one that it last received. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -20,14 +19,11 @@ from msgspec.structs import asdict
 
 from rewinddb.model.documents import replace
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.documents import Alert, Notification
+from rewinddb.server.alerts.documents import RESOLVED, Alert, Notification
 
 MAX_RESOLVE_DELAY_S: Final = 3600.0
 FLAP_WINDOW_MS: Final = 3_600_000
 RETENTION_MS: Final = 7 * 86_400_000  # how long a resolved alert is kept for an unreachable target
-FIRING: Final = "began"
-SEVERITY_CHANGED: Final = "changed"
-RESOLVED: Final = "ended"
 
 PER_TABLE_ISSUES: Final = frozenset({"table_availability", "source_table"})
 """Issue types that are reported per table but have one cause. Each type forms a single alert."""
@@ -108,10 +104,7 @@ class AlertDebouncer:
 
 def _with_issue(alert: Alert, issue: Issue) -> Alert:
     """Returns the alert with the issue's current severity and description."""
-    is_changed = alert.is_changed != (alert.critical != issue.is_critical)
-    return replace(
-        alert, critical=issue.is_critical, description=issue.description, info=issue.info, is_changed=is_changed
-    )
+    return replace(alert.with_severity(critical=issue.is_critical), description=issue.description, info=issue.info)
 
 
 def _fired(key: str, issue: Issue, previous: Alert | None, targets: Targets, since_ms: int) -> Alert:
@@ -130,7 +123,7 @@ def _fired(key: str, issue: Issue, previous: Alert | None, targets: Targets, sin
         until_ms=None,
         times=1 if previous is None else previous.times + 1,
         delivered={target: None if last == RESOLVED else last for target, last in delivered.items()},
-        is_changed=previous is not None and _with_issue(previous, issue).is_changed,
+        is_changed=previous is not None and issue.is_critical != previous.began_critical,
     )
 
 
@@ -173,19 +166,14 @@ def state_for(alert: Alert, critical_only: bool) -> str:
     """Returns an alert's state for a target. For a critical-only target, a warning counts as resolved."""
     if not alert.is_open or (critical_only and not alert.critical):
         return RESOLVED
-    return _open_state(alert)
-
-
-def _open_state(alert: Alert) -> str:
-    return SEVERITY_CHANGED if alert.is_changed else FIRING
+    return alert.open_state
 
 
 def notification(alert: Alert, target: str, critical_only: bool, now_ms: int) -> Notification:
     """Returns an alert as it is sent to a target. A resolution has the severity that the target knows."""
-    last = alert.delivered.get(target)
-    has_other_severity = last in (FIRING, SEVERITY_CHANGED) and last != _open_state(alert)
-    sent = Notification(**asdict(alert), is_new=last is None)
+    knows_critical = alert.is_critical_at(target)
+    sent = Notification(**asdict(alert), is_new=alert.delivered.get(target) is None)
     if state_for(alert, critical_only) != RESOLVED:
-        return replace(sent, replaces_severity=has_other_severity)
+        return replace(sent, replaces_severity=knows_critical != alert.critical)
     until_ms = max(now_ms, alert.since_ms) if alert.until_ms is None else alert.until_ms
-    return replace(sent, until_ms=until_ms, critical=alert.critical != has_other_severity)
+    return replace(sent, until_ms=until_ms, critical=knows_critical)
