@@ -260,3 +260,32 @@ def test_incremental_backups_constraints_and_erasure(release, start, restored, v
     if has_lineage:
         command_for(upgraded)("erase", "shop.items", "6")
         assert SHOP.table("renamed").order_by("id").run(conn) == [row for row in earlier if row["id"] != 6]
+
+
+@releases_from("62cc611e")
+def test_declared_vault_undo_by_value_and_stream_position(release, start, vault, tmp_path):
+    key, settings, output, position = (tmp_path / name for name in ("key", "settings.yaml", "shop.jsonl", "position"))
+    run(*release.install(), "vault", "key", str(key))
+    settings.write_text(json.dumps({"backup": {"vaults": [{"name": "main", "url": vault, "key_file": str(key)}]}}))
+    mirror = ("changes", "shop", "--initial", "--output", str(output), "--position-file", str(position))
+    old = start("--config", str(settings), command=release.install())
+    conn, rewinddb = old.connect(), command_for(old, release.install())
+    create_shop(conn)
+    ITEMS.insert({"id": 1, "price": 5}).run(conn)
+    since = recovery_target(conn)
+    ITEMS.update({"price": None}).run(conn)
+    rewinddb("undo", "--by", "admin", "--since", since, "--field", "price", "--value", "null")
+    rewinddb(*mirror)
+    wait_until(lambda: SYSTEM.table("backups")["state"].contains("successful").run(conn), "the first backup")
+    [undo], mirrored = SYSTEM.table("undos").run(conn), output.read_text()
+    assert old.stop() == 0
+
+    upgraded = start("--config", str(settings))
+    conn, rewinddb = upgraded.connect(), command_for(upgraded)
+    assert SYSTEM.table("undos")[0].pluck(*undo).run(conn) == undo
+    assert rows(conn) == [{"id": 1, "price": 5}]
+    ITEMS.insert({"id": "after the upgrade"}).run(conn)
+    rewinddb(*mirror)
+    added = output.read_text().removeprefix(mirrored)
+    assert added.count("after the upgrade") and "price" not in added
+    rewinddb("drill")

@@ -39,13 +39,8 @@ LEFT_OUT = {
 """The tests that use more than a driver and the command line, by reason. A different answer is never a reason."""
 
 EXPECTED_FAILURES = {
-    "backup/test_erasure.py::test_purge_without_room_is_refused_before_it_erases": (
-        "A purge was refused for lack of the space that its own checkpoints and log took. "
-        "It now deletes those first, and completes on this test's disk."
-    ),
-    "consensus/test_damage.py::test_failed_compaction_leaves_reads_and_a_purge_deletes_the_old_files": (
-        "A compaction that met one damaged file made the server refuse all writes until a repair. "
-        "It now refuses them only until it has reopened its rows, which the test may or may not hit."
+    "backup/test_bad_deployment.py::test_preview_names_the_databases_of_a_shape": (
+        "An undo reverted a whole array, with a warning, although --ignore named one of its positions."
     ),
     "reql/test_resumed_feeds.py::test_rows_older_than_the_log_leave_a_filter_after_a_crash": (
         "A position expired when the log was trimmed, although the local history still had its entries."
