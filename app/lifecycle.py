@@ -68,7 +68,7 @@ class Lifecycle:
         await server.checkpoints.start_history()
         await server.erasures.inherit(server.inherited.erasures)
         server.index_builds.wake()
-        server.space.begin(server.node, server.replica)
+        server.space.begin(server.node, server.replica.admission)
         server.backups.begin()
         server.periodic_tasks.start(server.timers)
         has_written = server.replica.writers.__contains__
@@ -126,7 +126,7 @@ class Lifecycle:
 
     def refuse_writes(self, reason: str) -> None:
         """Makes the server read-only for drivers. `reason` is the error message for writes."""
-        self._server.replica.refuse_writes(reason)
+        self._server.replica.admission.set_refusal(self, reason)
 
     def announcements(self) -> Iterator[str]:
         """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""

@@ -7,6 +7,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.server.data.commit import CommitGate
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
+from rewinddb.server.data.leadership import Leadership
 
 
 def batch_of(data, effects, query=None, new=0):
@@ -59,6 +60,7 @@ def gate_before(log):
         begin(lambda wait: wait())
 
     return CommitGate(
+        SimpleNamespace(leadership=Leadership()),
         log,
         SimpleNamespace(dropped=(), catalog=log.catalog),
         SimpleNamespace(wait_for=wait_for),

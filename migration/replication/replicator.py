@@ -41,7 +41,7 @@ from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.model.row_digests import row_digest
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import Interrupted
-from rewinddb.server.data.replica import WriteRestrictions
+from rewinddb.server.data.admission import WriteAdmission
 from rewinddb.server.jobs.supervisor import Supervisor
 
 log = logging.getLogger("rewinddb.server")
@@ -56,7 +56,7 @@ MAX_READS_IN_FLIGHT: Final = 3  # keeps the worker busy
 
 class ReplicaData(PipelinedData, Protocol):
     @property
-    def read_only(self) -> WriteRestrictions: ...
+    def admission(self) -> WriteAdmission: ...
 
 
 class Replicator:
@@ -233,7 +233,7 @@ class Replicator:
 
     def _drain_queue(self) -> None:
         """Runs in a fiber, which is the only one that may write to the replicas."""
-        self._data.read_only.exempt_fiber = self._fibers.current
+        self._data.admission.exempt_fiber = self._fibers.current
         try:
             while self._queue:
                 self._handle(self._queue.popleft())
@@ -244,7 +244,7 @@ class Replicator:
                 while not self._queue and self._writer.wait_oldest():
                     pass  # one entry at a time, so that a new event need not wait for the disk
         finally:
-            self._data.read_only.exempt_fiber = None
+            self._data.admission.exempt_fiber = None
 
     def _handle(self, item: ReplicationEvent | Callable[[], None]) -> None:
         if isinstance(item, messages.Changes | messages.ReadItems | messages.RowBlock):

@@ -168,7 +168,7 @@ class ReplicationService:
     def protect(self) -> None:
         """Makes exactly the replicas read-only. Call it whenever their documents or the ownership may have changed."""
         catalog = self._data.catalog
-        self._data.read_only.reasons = {**read_only_reasons(catalog), **frozen_tables(catalog)}
+        self._data.admission.read_only = {**read_only_reasons(catalog), **frozen_tables(catalog)}
         if self._replicator is not None and SOURCES.get(catalog, self._replicator.source.id) is None:
             self.stop("The source was removed.")
 

@@ -51,8 +51,8 @@ from rewinddb.server.cluster.members import (
     role_of,
     split_address,
 )
+from rewinddb.server.data.admission import WriteHold
 from rewinddb.server.data.replica import Replica
-from rewinddb.server.data.write_holds import WriteHold, draining_writers
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
@@ -122,7 +122,7 @@ class LeadershipTransfer:
         def has_writers() -> bool:
             return self._node.is_leader and self._replica.has_active_writers and self._reactor.seconds() < self._until_s
 
-        async with draining_writers(self._replica.holds, WriteHold(), self._reactor, self._until_s, has_writers):
+        async with self._replica.admission.draining(WriteHold(), self._reactor, self._until_s, has_writers):
             self._is_waiting = False
             self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
 

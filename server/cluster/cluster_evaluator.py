@@ -47,7 +47,7 @@ class ClusterEvaluator:
         self._core = leads.core
         self._leads = leads
         self._writers = replica.writers
-        self._holds = replica.holds
+        self._admission = replica.admission
         self._catalog_lock = replica.catalog_lock
         self._fibers = fibers
         self._is_local = is_local
@@ -82,7 +82,7 @@ class ClusterEvaluator:
                 raise ReqlOpIndeterminateError(
                     "Leadership was lost after a part of this query was done.  The rest was not done."
                 ) from None
-            while self._holds and self._leads.can_serve:  # a hold may outlast the caller's wait for a leader
+            while self._admission.is_held and self._leads.can_serve:  # a hold may outlast the wait for a leader
                 self._fibers.sleep(RETRY_INTERVAL_S)
             if CHANGES_MARKER not in body:
                 raise

@@ -25,6 +25,7 @@ from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import Refusals, RowCheck
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
+from rewinddb.server.data.leadership import Leader
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.transactions import Transactions
 
@@ -54,6 +55,7 @@ class CommitGate:
 
     def __init__(
         self,
+        leader: Leader,
         rows: LiveRows,
         pending: PendingRows,
         fibers: FiberWaiter,
@@ -64,6 +66,7 @@ class CommitGate:
         submit: Submit,
         submit_alone: SubmitAlone,
     ) -> None:
+        self._leader = leader
         self._catalog = rows.catalog
         self._pending = pending
         self._fibers = fibers
@@ -71,7 +74,6 @@ class CommitGate:
         self._reserved = transactions.reserved_tables
         self._constraints = constraints
         self._is_unconstrained = constraints.options.isdisjoint
-        self._changing = constraints.changing
         self._destructive = destructive
         self._submit = submit
         self._submit_alone = submit_alone
@@ -105,7 +107,7 @@ class CommitGate:
         table = self._catalog.tables.get(table_id)
         if table is None or table_id in self._pending.dropped:
             raise TableDropped(TABLE_DROPPED)
-        if self._is_unconstrained(table.options) and table_id not in self._changing:
+        if self._is_unconstrained(table.options) and table_id not in self._leader.leadership.schema_candidates:
             return None
         return self._constraints.row_check(table_id)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from rewinddb.model.effect import Effect
@@ -11,7 +11,10 @@ from rewinddb.server.data.attempt import Attempt
 
 
 class ConstraintKind(Protocol):
-    """Enforces one kind of constraint on all tables. `option` is the table option that stores it."""
+    """Enforces one kind of constraint on all tables. `option` is the table option that stores it.
+
+    It keeps what it knows about unapplied writes in the `Leadership`.
+    """
 
     option: str
 
@@ -24,22 +27,16 @@ class ConstraintKind(Protocol):
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         """A `CommitCheck` that raises ConstraintViolation. It sees only the final rows of an atomic query."""
 
-    def forget(self) -> None:
-        """Must be called when the pending writes are discarded."""
-
 
 class EnforcedConstraints:
     """All kinds of constraints, in the order of their checks. Only the last may remember the rows that it accepts.
 
-    Attributes:
-        options: A table without any of these options needs no check, unless it is `changing`.
-        changing: The IDs of the tables that are about to get a constraint.
+    A table without any of the `options` needs no check, unless it is about to get a schema.
     """
 
-    def __init__(self, *kinds: ConstraintKind, changing: Container[int] = ()) -> None:
+    def __init__(self, *kinds: ConstraintKind) -> None:
         self._kinds = kinds
         self.options = frozenset(kind.option for kind in kinds)
-        self.changing = changing
 
     def wait_until_ready(self, table_id: int) -> None:
         for kind in self._kinds:
@@ -55,10 +52,6 @@ class EnforcedConstraints:
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         for kind in self._kinds:
             kind.check_attempt(attempt, effects)
-
-    def forget(self) -> None:
-        for kind in self._kinds:
-            kind.forget()
 
 
 class _Both:

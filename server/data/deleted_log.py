@@ -49,7 +49,7 @@ class DeletedLogMonitor:
             store.recreate_open_segment()
         if not self._has_noticed:
             self._has_noticed = True
-            self._replica.refuse_writes(REFUSAL)
+            self._replica.admission.set_refusal(self, REFUSAL)
             self._on_fatal(
                 LogDeleted(
                     f"The write-ahead log in {store.directory} has lost {plural(len(deleted), 'file')}, beginning "

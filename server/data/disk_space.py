@@ -21,7 +21,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.server.data.replica import Replica
+from rewinddb.server.data.admission import WriteAdmission
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
 from rewinddb.wal.segment import is_spare
@@ -142,15 +142,16 @@ class DiskSpaceMonitor:
         self._required_bytes = required_bytes
         self._is_making_room = False
         self._node: Node
-        self._replica: Replica
+        self._admission: WriteAdmission
+        self._shortage = ""  # describes the last one
         self.free_bytes, self._disk_bytes = disk(directory.path)
         self.is_short = False
         self._stalled_ticks = 0
         self._failures = 0
 
-    def begin(self, node: Node, replica: Replica) -> None:
+    def begin(self, node: Node, admission: WriteAdmission) -> None:
         """Call once the server is up. From then on, writes wait for space instead of failing fatally."""
-        self._node, self._replica = node, replica
+        self._node, self._admission = node, admission
         self.machine.is_retry_enabled = True
         self._store.wait_for_space(lambda: self.machine.is_waiting)
         self.tick()
@@ -193,7 +194,7 @@ class DiskSpaceMonitor:
             self._handle_shortage(is_waiting, was_short)
         elif was_short:
             log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
-            self._replica.shortage = ""
+            self._admission.set_shortage("")
 
     def _make_room(self) -> None:
         """Gives up history and log for a snapshot that does not fit, but only if it fits without them."""
@@ -234,22 +235,22 @@ class DiskSpaceMonitor:
         """The disk issues, for `current_issues`."""
         if self.is_short:
             info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
-            yield Issue.critical("disk_full", str(self._path), self._replica.shortage, info)
+            yield Issue.critical("disk_full", str(self._path), self._shortage, info)
 
     def _handle_shortage(self, is_waiting: bool, was_short: bool) -> None:
         allowed = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"
-        self._replica.may_delete = not is_waiting
-        self._replica.shortage = (
+        self._shortage = (
             f"{self._disk_name} is full ({format_size(self.free_bytes)} are free): rows can be {allowed} until "
             f"there is more space. The data directory is {self._path}."
         )
+        self._admission.set_shortage(self._shortage, may_delete=not is_waiting)
         if not was_short:
-            log.error("%s", self._replica.shortage)
+            log.error("%s", self._shortage)
             self._store.drop_spares()
         if not self._store.is_out_of_space or self.free_bytes < reserved_bytes(self._disk_bytes) * RESUME_FACTOR:
             self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
         if is_waiting:  # fail the waiting writes instead of blocking them indefinitely
-            self._node.fail_waiters(self._node.core.raft_term, self._replica.shortage)
+            self._node.fail_waiters(self._node.core.raft_term, self._shortage)
 
     def _log_bytes(self) -> int:
         return sum(segment.end for segment in self._store.segments)

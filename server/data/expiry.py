@@ -75,7 +75,7 @@ class RowExpiry:
 
     def _run(self) -> None:
         try:
-            while self._queue and self._data.can_write() and not self._data.holds:
+            while self._queue and self._data.can_write() and not self._data.admission.is_held:
                 table_id = next(iter(self._queue))
                 try:
                     self._visit(table_id, self._queue.pop(table_id))

@@ -7,13 +7,24 @@ Its successor may discard these entries and reuse their log indexes, so none of 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final, Protocol
 
+from rewinddb.model.errors import NotLeader
+from rewinddb.model.row_schema import RowSchema
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.write_batch import WriteBatch
 
 NOTHING_PROPOSED: Final = (0, 0)
+
+
+@dataclass(slots=True, eq=False)
+class SchemaCandidate:
+    """A schema whose table is being checked. `noted` has the problems of rows written meanwhile, by primary key."""
+
+    schema: RowSchema
+    noted: dict[bytes, str] = field(default_factory=dict)
 
 
 @dataclass(slots=True, eq=False)
@@ -27,7 +38,9 @@ class Leadership:
         unapplied_bytes: The size of these payloads.
         shared: The log indexes of those that hold writes of several queries.
         batch: The writes that will become the next entry.
-        unconfirmed: The queries that wait for a quorum to confirm this leadership, in the order of their arrival.
+        unique_keys: By table ID, the unique index keys of the unapplied writes, as `unique` tracks them.
+        schema_candidates: By table ID. A table stays here until a schema that was proposed for it is applied.
+        on_end: Called in order, with NotLeader, when the term ends. They end waits for a quorum, and reservations.
     """
 
     newest: tuple[int, int] = NOTHING_PROPOSED
@@ -36,4 +49,20 @@ class Leadership:
     unapplied_bytes: int = 0
     shared: deque[int] = field(default_factory=deque)
     batch: WriteBatch | None = None
-    unconfirmed: dict[DoneCallback, None] = field(default_factory=dict)
+    unique_keys: dict[int, Any] = field(default_factory=dict)
+    schema_candidates: dict[int, list[SchemaCandidate]] = field(default_factory=dict)
+    on_end: dict[DoneCallback, None] = field(default_factory=dict)
+
+
+class Leader(Protocol):
+    """The part of `Replica` that the commit gate, constraints and atomic queries use."""
+
+    leadership: Leadership
+    require_feature: Callable[[str], None]
+
+    def prepare_attempt(self) -> None: ...
+    def confirm(self) -> None: ...
+
+
+def not_leader_error() -> NotLeader:
+    return NotLeader("this server is not the leader, or has not caught up yet", "Try again shortly.")

@@ -2,7 +2,7 @@
 
 Invariant: every write sees all writes before it in the log. It is evaluated against the applied state plus all pending
 writes, and then immediately proposed or added to the batch that becomes the next entry. Rows get there only through the
-commit gate (`commit`).
+commit gate (`commit`), and all writes pass `admission`.
 
 Runs on the reactor thread, inside fibers.
 """
@@ -10,7 +10,7 @@ Runs on the reactor thread, inside fibers.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import count
 from operator import attrgetter
@@ -18,9 +18,9 @@ from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind, decode_stored, encode
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
-from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.model.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.pacing import paced
 from rewinddb.model.provenance import with_provenance_effects
@@ -31,19 +31,19 @@ from rewinddb.reql.context.env import CatalogChange, Data, RetainedLog
 from rewinddb.reql.context.forwarding_data import ForwardingData
 from rewinddb.reql.context.historical_permissions import with_permission_effects
 from rewinddb.reql.context.responses import DoneCallback
+from rewinddb.server.data.admission import WriteAdmission
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
-from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership
+from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership, not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
 from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS, WriteBatch
-from rewinddb.server.data.write_holds import WriteHold, changes_only
 
 log = logging.getLogger("rewinddb.server")
 
@@ -51,33 +51,7 @@ T = TypeVar("T")
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
-GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
-
 NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
-
-
-class WriteRestrictions:
-    """Makes tables and databases read-only for all but one fiber.
-
-    The check runs wherever effects enter the log, whether they come from a query, a job or a system table.
-
-    Attributes:
-        reasons: The error message, by table ID or database UUID.
-        exempt_fiber: The fiber that is exempt.
-    """
-
-    def __init__(self) -> None:
-        self.reasons: Mapping[int | str, str] = {}
-        self.exempt_fiber: Any = None
-
-    def check(self, effects: Iterable[RawEffect], fiber: Any) -> None:
-        """Raises ReqlOpFailedError if the fiber may not make these changes."""
-        if self.exempt_fiber is not None and fiber is self.exempt_fiber:
-            return
-        for effect in effects:
-            reason = self.reasons.get(effect[1])
-            if reason is not None:
-                raise ReqlOpFailedError(reason)
 
 
 class SnapshotReadData(ForwardingData):
@@ -106,7 +80,7 @@ class SnapshotReadData(ForwardingData):
 class Replica:
     """Implements the evaluator's `Data` interface on this server's log and applied state."""
 
-    newest_soft = property(attrgetter("_leadership.newest_soft"))  # not a method, since every read calls it
+    newest_soft = property(attrgetter("leadership.newest_soft"))  # not a method, since every read calls it
 
     def __init__(
         self,
@@ -144,32 +118,27 @@ class Replica:
         self._now_ms = now_ms
         self._on_proposed = on_proposed
         self.past = past
-        self._leadership = Leadership()
+        self.leadership = Leadership()
         self._marks = OriginMarks()
         self.catalog_lock = CatalogLock(fibers)
         self.on_catalog_changed = on_catalog_changed
         self.on_soft_write = on_soft_write
         self.followed = followed
-        self.read_only = WriteRestrictions()
-        self.refusal = ""  # see `refuse_writes`
-        self._writable_collections: Collection[str] = ()
-        self.shortage = ""  # if set, the reason why no rows can be added
-        self.may_delete = True  # whether deletes are allowed during a shortage
-        self.damage = ""  # if set, why nothing can be written until the storage is repaired
-        self.holds: list[WriteHold] = []
+        self.admission = WriteAdmission(log, fibers, self.writers, self._propose_batch)
         self.require_feature = require_feature
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
-        schemas, unique = Schemas(self, rows, pending, fibers, self.transactions), UniqueIndexes(rows, pending, fibers)
+        schemas = Schemas(self, rows, pending, fibers, self.transactions)
         self.verifying_schema = schemas.verifying
-        self._constraints = EnforcedConstraints(schemas, unique, changing=schemas.candidates)
-        self.transactions.commit_checks.append(self._constraints.check_attempt)
-        self.destructive = DestructiveQueries(rows, now_ms, lambda: self._leadership.newest[0])
+        constraints = EnforcedConstraints(schemas, UniqueIndexes(self, rows, pending, fibers))
+        self.transactions.commit_checks.append(constraints.check_attempt)
+        self.destructive = DestructiveQueries(rows, now_ms, lambda: self.leadership.newest[0])
         self._gate = gate = CommitGate(
+            self,
             rows,
             pending,
             fibers,
             self.transactions,
-            self._constraints,
+            constraints,
             destructive=self.destructive,
             submit=self._submit,
             submit_alone=self._submit_alone,
@@ -227,7 +196,7 @@ class Replica:
     def unapplied_entries(self) -> list[tuple[int, bytes]]:
         """(log index, payload) of all writes that `get_pending` shows and that are not applied yet."""
         self._close_batch()
-        return list(self._leadership.unapplied)
+        return list(self.leadership.unapplied)
 
     def is_altered(self, table_id: int) -> bool:
         """Whether a change of the table's definition is in the log but not applied yet."""
@@ -253,16 +222,11 @@ class Replica:
             self._wait_for_soft_writes()
             return True
         self._wait_for_soft_writes(staged_at)
-        return self._leadership.newest_soft[0] <= self._log.applied_index
-
-    def refuse_writes(self, reason: str, writable_collections: Collection[str] = ()) -> None:
-        """Rejects later writes with this message, except those of system documents in these collections; "" ends it."""
-        self._propose_batch()  # its writes were accepted, and must precede any entry that follows
-        self.refusal, self._writable_collections = reason, writable_collections
+        return self.leadership.newest_soft[0] <= self._log.applied_index
 
     def can_write(self) -> bool:
         """Whether a write would currently be accepted. It may still be rejected when it is unpacked."""
-        return not self.refusal and self._log.can_serve
+        return (self.admission.is_open or not self.admission.refusal) and self._log.can_serve
 
     @property
     def has_active_writers(self) -> bool:
@@ -288,82 +252,200 @@ class Replica:
         what the query has already looked up.
         """
         if not self._log.can_serve:
-            raise _not_leader_error()
-        unconfirmed = self._leadership.unconfirmed
+            raise not_leader_error()
+        on_end = self.leadership.on_end
 
         def begin(done: DoneCallback) -> None:
             def answered(error: Exception | None) -> None:
-                del unconfirmed[done]
+                del on_end[done]
                 done(error)
 
-            unconfirmed[done] = None
+            on_end[done] = None
             self._log.read_index(answered)
 
         self._fibers.wait_for(begin)
 
     def previewing(self, table_id: int) -> PreviewBatch:
         """Returns the batch of a dry run. Raises what `writing` and its commit would."""
-        self.read_only.check([(PUT_ROW, table_id)], self._fibers.current)
+        self.admission.check_read_only([(PUT_ROW, table_id)])
         return self._gate.previewing(table_id)
 
     def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """See `Data.run_atomically`."""
         return self.transactions.run(execute, may_write, self._gate.commit_attempt)
 
+    # -- the path of a write
+
     def _submit(
         self, effects: list[Effect], durability: str, query: WritingQuery, new: int, is_last: bool
     ) -> Subscribe | None:
-        """Proposes what the gate has admitted. Returns how to wait for it, or None if there is no need.
+        """Appends rows that have passed the commit gate to the log. Returns how to wait for them, if the query must.
 
-        A hard write is awaited until it is on disk and applied, and shares an entry with others of the same reactor
-        iteration if it has a single row. A query's last soft write is awaited if changefeeds must get it first.
-
-        With several voters, an election can lose an uncommitted entry, so the response waits for every soft write: for
-        those that the query does not await, through `query.uncommitted`. Later reads wait for it as on a sole voter,
-        because a `noreply` write has no response.
+        This is step 2 of "The path of a write" in docs/architecture.md. The node then syncs, replicates and applies the
+        entry, and `when_applied` releases the response.
         """
-        may_batch = len(effects) == 1 and durability == "hard" and effects[0][0] in SingleRowEffect.kinds
-        if self.read_only.reasons:
-            self.read_only.check(effects, self._fibers.current)
-        is_open = not self.refusal and not self.shortage and not self.holds
-        if may_batch and is_open and self._log.accepts_proposals:  # otherwise `_propose` rejects it right away
-            return self._add_to_batch(effects[0], query, new, not is_last)
-        position = self._propose(effects, query, new, not is_last)
-        if durability == "soft" and self._leadership.unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
-            self._leadership.newest_soft = position
-            if self.on_soft_write is not None:
-                self.on_soft_write(position[0])
-            if self._log.commits_alone:
-                if not (is_last and self.followed and any(effect[1] in self.followed for effect in effects)):
-                    return None
-            elif not is_last or query.uncommitted is not None:
-                query.uncommitted = query.uncommitted or UncommittedEntries()
-                self._log.when_applied(*position, query.uncommitted.add())
-                return None
+        if self.admission.read_only:
+            self.admission.check_read_only(effects)
+
+        # Hard writes of one row share an entry, unless something could refuse them.
+        is_single = durability == "hard" and len(effects) == 1 and effects[0][0] in SingleRowEffect.kinds
+        if is_single and self.admission.is_open and self._log.accepts_proposals:
+            return self._add_to_batch(effects[0], query, new, may_write_more=not is_last)
+
+        position = self._propose(effects, query, new, may_write_more=not is_last)
+        if durability == "soft" and self.leadership.unapplied_bytes < MAX_SOFT_UNAPPLIED_BYTES:
+            return self._acknowledge_soft(position, effects, query, is_last)
         return partial(self._log.when_applied, *position)
+
+    def _acknowledge_soft(
+        self, position: tuple[int, int], effects: list[Effect], query: WritingQuery, is_last: bool
+    ) -> Subscribe | None:
+        """Lets a query continue before its soft write is applied, where that is safe. Later reads wait instead."""
+        self.leadership.newest_soft = position
+        if self.on_soft_write is not None:
+            self.on_soft_write(position[0])
+        if self._log.commits_alone:
+            # Changefeeds get a query's last write before its response is sent.
+            if is_last and self.followed and any(effect[1] in self.followed for effect in effects):
+                return partial(self._log.when_applied, *position)
+            return None
+        # With several voters, an election can lose an uncommitted entry. So the response waits for all of the query's.
+        if is_last and query.uncommitted is None:
+            return partial(self._log.when_applied, *position)
+        query.uncommitted = query.uncommitted or UncommittedEntries()
+        self._log.when_applied(*position, query.uncommitted.add())
+        return None
 
     def _submit_alone(self, effects: list[Effect], query: WritingQuery, unpacked: list[Effect] | None) -> Subscribe:
         return partial(self._log.when_applied, *self._propose(effects, query, unpacked=unpacked))
 
+    def _propose(
+        self,
+        effects: list[Effect],
+        query: WritingQuery | None,
+        new: int = 0,
+        *,
+        may_write_more: bool = True,
+        are_rows: bool = True,
+        unpacked: list[Effect] | None = None,
+        ignores_refusals: bool = False,
+    ) -> tuple[int, int]:
+        """Admits effects, marks them with their query's origin, and appends them as one entry. Returns its position."""
+        self.admission.check(effects, ignores_refusals)
+        self._close_batch()
+        if self._attempts:
+            self.transactions.before_write(effects)
+        if query is None:
+            position = self._append(effects, are_rows, unpacked)
+        else:
+            if not are_rows:
+                effects = [catalog_mark(query), *effects]
+            elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
+                self._marks.begin_entry()
+                effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
+            position = self._append(effects, are_rows, unpacked)
+            if may_write_more:
+                query.began(position[0], 0)
+        if self._fibers.current is not None:
+            self.writers.add(self._fibers.current)
+        return position
+
+    def _add_to_batch(self, effect: RawEffect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
+        """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
+        if self._attempts:
+            self.transactions.before_write((effect,))
+        batch = self.leadership.batch
+        is_first = batch is None
+        if batch is None:
+            self.leadership.batch = batch = WriteBatch()
+        writer = self._fibers.current
+        if writer is not None and writer not in self.writers:
+            self.writers.add(writer)
+            batch.writers.append(writer)
+        row = effect[3] if effect[0] == PUT_ROW else None
+        if is_first:
+            self._marks.begin_entry()
+        if query is not None:
+            if may_write_more:
+                batch.continuing_queries.append((query, len(batch.effects)))
+            effect = (*effect, self._marks.mark(query, new))
+        elif batch.effects:
+            effect = (*effect, UNKNOWN_MARK)
+        is_full = batch.add(effect, row)
+        self._pending.batched[effect[1], effect[2]] = row
+        if is_first:
+            self._log.before_iteration(self._propose_batch)
+        if is_full:
+            self._propose_batch()
+        return batch.wait
+
+    def _close_batch(self) -> None:
+        """Proposes the open batch, if any. Raises its error if it is rejected, since the caller has seen its rows."""
+        if self.leadership.batch is not None:
+            error = self._propose_batch()
+            if error is not None:
+                raise error
+
+    def _propose_batch(self) -> Exception | None:
+        """Proposes the open batch. If it is rejected, passes the error to all its waiters and returns it."""
+        batch, self.leadership.batch = self.leadership.batch, None
+        if batch is None:
+            return None
+        self._pending.batched.clear()
+        try:
+            if not self._log.can_serve:  # it may lead again in a later term, before its pending writes are complete
+                raise not_leader_error()
+            position = self._append(batch.effects)
+        except Exception as error:  # any error must reach all waiters
+            self._refuse(batch, error)
+            return error
+        for query, at in batch.continuing_queries:
+            query.began(position[0], at)
+        if len(batch.effects) > 1:
+            self.leadership.shared.append(position[0])
+        batch.close(partial(self._log.when_applied, *position))
+        return None
+
+    def _refuse(self, batch: WriteBatch, error: Exception) -> None:
+        self.writers.difference_update(batch.writers)
+        batch.close(lambda done: done(error))
+
+    def _append(
+        self, effects: list[Effect], are_rows: bool = True, unpacked: list[Effect] | None = None
+    ) -> tuple[int, int]:
+        time_ms = self._now_ms()
+        payload = encode(effects, time_ms)
+        leadership = self.leadership
+        leadership.newest = position = self._log.propose(payload)
+        log_index = position[0]
+        self._pending.stage(log_index, effects)
+        if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
+            self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))
+        leadership.unapplied.append((log_index, payload))
+        leadership.unapplied_bytes += len(payload)
+        return position
+
+    # -- atomic queries, catalog changes and snapshots
+
     def confirm(self) -> None:
         """Waits until the rows that were read are committed and known to be current. Otherwise raises NotLeader."""
-        leadership = self._leadership
+        leadership = self.leadership
         self._close_batch()
-        if self._leadership.newest[0] > self._log.applied_index:
+        if self.leadership.newest[0] > self._log.applied_index:
             try:
-                self._wait_until_applied(self._leadership.newest)
+                self._wait_until_applied(self.leadership.newest)
             except LeadershipLost as error:
                 if self._fibers.current in self.writers:
                     raise
                 raise NotLeader(error.message, error.hint) from None
         self.prepare_read("single")
-        if self._leadership is not leadership:
-            raise _not_leader_error()
+        if self.leadership is not leadership:
+            raise not_leader_error()
 
     def prepare_attempt(self) -> None:
         """Proposes the open batch, which a snapshot must not include since it may be rejected. Raises NotLeader."""
         if not self._log.can_serve:
-            raise _not_leader_error()
+            raise not_leader_error()
         self._close_batch()
 
     def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
@@ -375,19 +457,19 @@ class Replica:
         created_ms = self._now_ms() if isinstance(query, ClientQuery) else None
 
         def propose() -> tuple[tuple[int, int] | None, Any]:
-            leadership = self._leadership if self._log.can_serve else None
+            leadership = self.leadership if self._log.can_serve else None
 
             def maybe_yield() -> None:
                 self._fibers.maybe_yield()
-                if self._leadership is not leadership:
-                    raise _not_leader_error()
+                if self.leadership is not leadership:
+                    raise not_leader_error()
 
             effects, result = change(self.catalog, count(self.catalog.next_id).__next__)
             if not effects:
                 return None, result
             refuse_row_effects(effects)
-            if self._log.can_serve and self._leadership is not leadership:
-                raise _not_leader_error()
+            if self._log.can_serve and self.leadership is not leadership:
+                raise not_leader_error()
             lifted.extend(lifted_warnings(self.catalog, paced(effects, maybe_yield)))
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
             effects = with_provenance_effects(self.catalog, effects, maybe_yield, created_ms)
@@ -414,7 +496,7 @@ class Replica:
 
         def propose() -> tuple[tuple[int, int], None]:
             admitted = self._gate.admit_deletions(effects)
-            return self._propose(admitted, query, are_rows=False, is_exempt=is_inherited), None
+            return self._propose(admitted, query, are_rows=False, ignores_refusals=is_inherited), None
 
         self._under_catalog_lock(propose)
 
@@ -450,12 +532,14 @@ class Replica:
     def sync(self, table_id: int) -> None:
         """Waits until all proposals are on disk and applied. All tables share one log, so `table_id` is ignored."""
         self._close_batch()
-        if self._leadership.newest[0] > self._log.applied_index:
-            self._wait_until_applied(self._leadership.newest)
+        if self.leadership.newest[0] > self._log.applied_index:
+            self._wait_until_applied(self.leadership.newest)
+
+    # -- callbacks of the log
 
     def settle(self, applied_index: int) -> None:
         """Drops the applied writes from the pending state. Call before their waiters are notified."""
-        leadership = self._leadership
+        leadership = self.leadership
         waiting, shared = leadership.unapplied, leadership.shared
         while waiting and waiting[0][0] <= applied_index:
             leadership.unapplied_bytes -= len(waiting.popleft()[1])
@@ -466,142 +550,19 @@ class Replica:
     def is_shared(self, log_index: int) -> bool:
         """Whether the entry that is being applied holds writes of several queries."""
         if self._log.can_serve or self.past is None:
-            return log_index in self._leadership.shared
+            return log_index in self.leadership.shared
         [(_, payload)] = self.read_log(log_index, log_index, 0)  # another leader has proposed it
         effects = decode_stored(payload).effects if len(payload) < 4 * MAX_BATCH_BYTES else []
         return 1 < len(effects) <= MAX_BATCH_ROWS and len(OriginReader().read(log_index, effects)) == len(effects)
 
     def drop(self) -> None:
         """Discards the term's state and its pending writes. Call when leadership is lost."""
-        lost, self._leadership = self._leadership, Leadership()
+        lost, self.leadership = self.leadership, Leadership()
         self._pending.drop()
-        self._constraints.forget()
         if lost.batch is not None:
-            self._refuse(lost.batch, _not_leader_error())
-        for done in list(lost.unconfirmed):
-            done(_not_leader_error())
-        self.transactions.leadership_lost()
-
-    def _propose(
-        self,
-        effects: list[Effect],
-        query: WritingQuery | None,
-        new: int = 0,
-        may_write_more: bool = True,
-        are_rows: bool = True,
-        unpacked: list[Effect] | None = None,
-        is_exempt: bool = False,
-    ) -> tuple[int, int]:
-        if self.refusal and not is_exempt and not changes_only(self._writable_collections, effects):
-            raise self._refusal()
-        if not self._log.can_serve:
-            raise _not_leader_error()
-        if self.read_only.reasons:
-            self.read_only.check(effects, self._fibers.current)
-        if self.damage:
-            raise ReqlOpFailedError(self.damage)
-        if self.shortage and not (self.may_delete and all(effect[0] not in GROWING_EFFECTS for effect in effects)):
-            raise ReqlOpFailedError(self.shortage)
-        for hold in self.holds:
-            if not hold.admits(effects, self._fibers.current in self.writers):
-                raise _not_leader_error()
-        self._close_batch()
-        if self._attempts:
-            self.transactions.before_write(effects)
-        if query is None:
-            position = self._append(effects, are_rows, unpacked)
-        else:
-            if not are_rows:
-                effects = [catalog_mark(query), *effects]
-            elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
-                self._marks.begin_entry()
-                effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
-            position = self._append(effects, are_rows, unpacked)
-            if may_write_more:
-                query.began(position[0], 0)
-        if self._fibers.current is not None:
-            self.writers.add(self._fibers.current)
-        return position
-
-    def _refusal(self) -> Exception:
-        if self._fibers.current in self.writers:
-            return ReqlOpIndeterminateError(f"{self.refusal}  The query's earlier writes remain applied.")
-        return ReqlOpFailedError(self.refusal)
-
-    def _add_to_batch(self, effect: RawEffect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
-        """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
-        if self._attempts:
-            self.transactions.before_write((effect,))
-        batch = self._leadership.batch
-        is_first = batch is None
-        if batch is None:
-            self._leadership.batch = batch = WriteBatch()
-        writer = self._fibers.current
-        if writer is not None and writer not in self.writers:
-            self.writers.add(writer)
-            batch.writers.append(writer)
-        row = effect[3] if effect[0] == PUT_ROW else None
-        if is_first:
-            self._marks.begin_entry()
-        if query is not None:
-            if may_write_more:
-                batch.continuing_queries.append((query, len(batch.effects)))
-            effect = (*effect, self._marks.mark(query, new))
-        elif batch.effects:
-            effect = (*effect, UNKNOWN_MARK)
-        is_full = batch.add(effect, row)
-        self._pending.batched[effect[1], effect[2]] = row
-        if is_first:
-            self._log.before_iteration(self._propose_batch)
-        if is_full:
-            self._propose_batch()
-        return batch.wait
-
-    def _close_batch(self) -> None:
-        """Proposes the open batch, if any. Raises its error if it is rejected, since the caller has seen its rows."""
-        if self._leadership.batch is not None:
-            error = self._propose_batch()
-            if error is not None:
-                raise error
-
-    def _propose_batch(self) -> Exception | None:
-        """Proposes the open batch. If it is rejected, passes the error to all its waiters and returns it."""
-        batch, self._leadership.batch = self._leadership.batch, None
-        if batch is None:
-            return None
-        self._pending.batched.clear()
-        try:
-            if not self._log.can_serve:  # it may lead again in a later term, before its pending writes are complete
-                raise _not_leader_error()
-            position = self._append(batch.effects)
-        except Exception as error:  # any error must reach all waiters
-            self._refuse(batch, error)
-            return error
-        for query, at in batch.continuing_queries:
-            query.began(position[0], at)
-        if len(batch.effects) > 1:
-            self._leadership.shared.append(position[0])
-        batch.close(partial(self._log.when_applied, *position))
-        return None
-
-    def _refuse(self, batch: WriteBatch, error: Exception) -> None:
-        self.writers.difference_update(batch.writers)
-        batch.close(lambda done: done(error))
-
-    def _append(
-        self, effects: list[Effect], are_rows: bool = True, unpacked: list[Effect] | None = None
-    ) -> tuple[int, int]:
-        time_ms = self._now_ms()
-        payload = encode(effects, time_ms)
-        leadership = self._leadership
-        leadership.newest = position = self._log.propose(payload)
-        log_index = position[0]
-        self._pending.stage(log_index, effects)
-        if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
-            self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))
-        leadership.unapplied.append((log_index, payload))
-        leadership.unapplied_bytes += len(payload)
-        return position
+            self._refuse(lost.batch, not_leader_error())
+        for notify in list(lost.on_end):
+            notify(not_leader_error())
 
     def _wait_until_applied(self, position: tuple[int, int]) -> None:
         self._fibers.wait_for(lambda done: self._log.when_applied(*position, done))
@@ -613,8 +574,4 @@ class Replica:
             self._wait_until_applied(soft if up_to is None else (up_to, soft[1]))
         except LeadershipLost:
             if self.newest_soft == soft:  # the wait was given up within the term, as on a full disk
-                self._leadership.newest_soft = NOTHING_PROPOSED
-
-
-def _not_leader_error() -> NotLeader:
-    return NotLeader("this server is not the leader, or has not caught up yet", "Try again shortly.")
+                self.leadership.newest_soft = NOTHING_PROPOSED

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -24,8 +23,9 @@ from rewinddb.reql.context.env import RowReader
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.data.attempt import Attempt
+from rewinddb.server.data.leadership import Leader, SchemaCandidate
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
-from rewinddb.server.data.transactions import Leader, Transactions
+from rewinddb.server.data.transactions import Transactions
 
 MAX_EXAMPLES: Final = 5
 MAX_NOTED: Final = 1000  # rows that did not match a candidate when they were written; with more, it fails
@@ -34,18 +34,12 @@ Mismatches = dict[bytes, str]
 """`RowSchema.problem` by primary key."""
 
 
-@dataclass(slots=True, eq=False)
-class _Candidate:
-    schema: RowSchema
-    noted: Mismatches = field(default_factory=dict)
-
-
 class _SchemaCheck:
     """Implements `RowCheck`. A row is decided by itself, so nothing is remembered."""
 
     size = 0
 
-    def __init__(self, schema: RowSchema | None, candidates: Sequence[_Candidate] = ()) -> None:
+    def __init__(self, schema: RowSchema | None, candidates: Sequence[SchemaCandidate] = ()) -> None:
         self.schema = schema
         self._candidates = candidates
 
@@ -78,18 +72,13 @@ class _SchemaCheck:
 
 
 class Schemas:
-    """A `ConstraintKind`.
-
-    Attributes:
-        candidates: By table ID. A table stays here until a schema that was proposed for it is applied.
-    """
+    """A `ConstraintKind`."""
 
     option = SCHEMA
 
     def __init__(
         self, leader: Leader, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter, transactions: Transactions
     ) -> None:
-        self.candidates: dict[int, list[_Candidate]] = {}
         self._leader = leader
         self._rows = rows
         self._pending = pending
@@ -100,17 +89,15 @@ class Schemas:
     def wait_until_ready(self, table_id: int) -> None:
         """A schema needs nothing that has to be built."""
 
-    def forget(self) -> None:
-        self.candidates.clear()
-
     def row_check(self, table_id: int) -> _SchemaCheck | None:
         table = self._rows.catalog.tables.get(table_id)
-        if table_id not in self.candidates:
+        if table_id not in self._leader.leadership.schema_candidates:
             return self._compiled(table_id, table and table.options.get(SCHEMA))
         newest = self._pending.catalog.tables.get(table_id)
-        check, candidates = self._compiled(table_id, newest and newest.options.get(SCHEMA)), self.candidates[table_id]
+        check = self._compiled(table_id, newest and newest.options.get(SCHEMA))
+        candidates = self._leader.leadership.schema_candidates[table_id]
         if not candidates and newest is table:
-            del self.candidates[table_id]
+            del self._leader.leadership.schema_candidates[table_id]
         return _SchemaCheck(None if check is None else check.schema, candidates)
 
     def _compiled(self, table_id: int, text: object) -> _SchemaCheck | None:
@@ -135,7 +122,8 @@ class Schemas:
     @contextmanager
     def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:
         """See `Administration.verifying_schema`."""
-        candidate, candidates = _Candidate(compile_schema(text)), self.candidates.setdefault(table_id, [])
+        candidate = SchemaCandidate(compile_schema(text))
+        candidates = self._leader.leadership.schema_candidates.setdefault(table_id, [])
         candidates.append(candidate)
         try:
             # An atomic query may be past its checks already. This makes it start again.
@@ -147,8 +135,8 @@ class Schemas:
         finally:
             candidates.remove(candidate)
 
-    def _effects(self, table_id: int, candidate: _Candidate) -> list[Effect]:
-        if candidate not in self.candidates.get(table_id, ()):
+    def _effects(self, table_id: int, candidate: SchemaCandidate) -> list[Effect]:
+        if candidate not in self._leader.leadership.schema_candidates.get(table_id, ()):
             raise ReqlOpFailedError(
                 "The schema was not set: the leader changed while its rows were checked.  Try again."
             )

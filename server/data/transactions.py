@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, TypeVar
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
@@ -32,6 +32,7 @@ from rewinddb.reql.context.env import Data
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
 from rewinddb.server.data.catalog_lock import CatalogLock
+from rewinddb.server.data.leadership import Leader, Leadership
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 from rewinddb.server.data.read_set import ForeignWrite, ReadSet
@@ -61,15 +62,6 @@ def attempt_seconds() -> MonotonicSeconds:
     return MonotonicSeconds(IDLE_WEIGHT * monotonic_seconds() + (1 - IDLE_WEIGHT) * time.thread_time())
 
 
-class Leader(Protocol):
-    """The part of `Replica` that atomic queries use."""
-
-    require_feature: Callable[[str], None]
-
-    def prepare_attempt(self) -> None: ...
-    def confirm(self) -> None: ...
-
-
 @dataclass(slots=True)
 class AtomicCounters:
     """Totals since the server started. A conflict ends an attempt, and an abort ends a query."""
@@ -83,12 +75,13 @@ class AtomicCounters:
 class _Run:
     """The state of one atomic query across its attempts. `deadline_s` is infinite while it waits for others."""
 
-    __slots__ = ("deadline_s", "fiber", "has_lost_leadership")
+    __slots__ = ("deadline_s", "fiber", "leadership")
+
+    leadership: Leadership  # under which its last attempt began
 
     def __init__(self, fiber: Any) -> None:
         self.fiber = fiber
         self.deadline_s = inf
-        self.has_lost_leadership = False
 
 
 class Transactions:
@@ -162,6 +155,7 @@ class Transactions:
         snapshot = LogSnapshot(self._rows, self._pending)
         attempt = Attempt(catalog, snapshot, reads, self.limits, self._entries_of, self._fibers.maybe_yield)
         self.running[attempt] = run
+        run.leadership = self._leader.leadership
         if run is not self._holder:  # all attempts under a reservation share one time limit
             self._start_clock(run)
         self.counters.attempts += 1
@@ -183,7 +177,7 @@ class Transactions:
             self._confirm_reads(run, attempt)
             raise error.error if isinstance(error, AtomicAbort) else error from None
         except Exception:
-            _require_leadership(run)  # the state may have been replaced under the attempt
+            self._require_leadership(run)  # the state may have been replaced under the attempt
             raise
         if not effects:
             self._confirm_reads(run, attempt)
@@ -203,18 +197,23 @@ class Transactions:
         is_current = attempt.reads.is_current(
             attempt.snapshot.get, self._pending.get, self._entries_of, self._fibers.maybe_yield
         )
-        _require_leadership(run)
+        self._require_leadership(run)
         if not is_current:
             raise Conflict
 
     def _confirm_reads(self, run: _Run, attempt: Attempt) -> None:
         """Ends an attempt without writing, and waits until its snapshot can no longer be lost."""
-        _require_leadership(run)
+        self._require_leadership(run)
         if attempt.reads.has_redefined_table:
             raise Conflict
         self._end(attempt)
         self._release(run)
         self._leader.confirm()
+
+    def _require_leadership(self, run: _Run) -> None:
+        """Once an attempt's term has ended, the pending writes in its snapshot may never be applied."""
+        if run.leadership is not self._leader.leadership:
+            raise NotLeader("Leadership was lost while the atomic query ran. Nothing was written.", "Run it again.")
 
     def _end(self, attempt: Attempt) -> None:
         if self.running.pop(attempt, None) is not None:
@@ -245,9 +244,14 @@ class Transactions:
         if run is not self._holder:
             self._reservation.acquire()
             self._holder = run
+            self._leader.leadership.on_end[self._revoke_reservation] = None
             self._start_clock(run)
             self.counters.reservations += 1
         self.reserved_tables |= tables
+
+    def _revoke_reservation(self, *_: object) -> None:
+        if self._holder is not None:
+            self._release(self._holder)
 
     def _release(self, run: _Run) -> None:
         if run is self._holder:
@@ -267,18 +271,6 @@ class Transactions:
             for attempt in self.running:
                 attempt.snapshot.pin()
                 attempt.reads.add_foreign(write)
-
-    def leadership_lost(self) -> None:
-        """Dooms all attempts, because the pending writes in their snapshots may never be applied."""
-        for run in self.running.values():
-            run.has_lost_leadership = True
-        if self._holder is not None:
-            self._release(self._holder)
-
-
-def _require_leadership(run: _Run) -> None:
-    if run.has_lost_leadership:
-        raise NotLeader("Leadership was lost while the atomic query ran. Nothing was written.", "Run it again.")
 
 
 class IndexEntries:

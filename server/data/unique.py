@@ -22,6 +22,7 @@ from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.attempt import Attempt, Conflict
+from rewinddb.server.data.leadership import Leader
 from rewinddb.server.data.overlay import Span
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
 
@@ -214,24 +215,22 @@ class UniqueIndexes:
 
     option = UNIQUE
 
-    def __init__(self, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
+    def __init__(self, leader: Leader, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
+        self._leader = leader
         self._rows = rows
         self._pending = pending
         self._fibers = fibers
-        self._tables: dict[int, _PendingKeys] = {}
-
-    def forget(self) -> None:
-        """Must be called when the pending writes are discarded."""
-        self._tables.clear()
 
     def _of(self, table_id: int) -> _PendingKeys | None:
         tables = self._rows.catalog.tables
-        table, known = tables.get(table_id), self._tables.get(table_id)
+        table = tables.get(table_id)
         if table is None or not table.options.get(UNIQUE):
             return None
+        leadership = self._leader.leadership
+        known: _PendingKeys | None = leadership.unique_keys.get(table_id)
         if known is None or known.enforced.options is not table.options:
-            self._tables = {one: kept for one, kept in self._tables.items() if one in tables}
-            known = self._tables[table_id] = _PendingKeys(EnforcedIndexes(table), self._pending)
+            leadership.unique_keys = {one: kept for one, kept in leadership.unique_keys.items() if one in tables}
+            known = leadership.unique_keys[table_id] = _PendingKeys(EnforcedIndexes(table), self._pending)
         return known if known.enforced.indexes else None
 
     def _is_ready(self, table_id: int) -> bool:

@@ -217,7 +217,7 @@ class Comparisons:
 
     def _store(self, document: ComparisonDocument) -> Deferred[None]:
         if not self._may_write():
-            raise NotLeader(self._server.replica.refusal or "The leader has changed.")
+            raise NotLeader(self._server.replica.admission.refusal or "The leader has changed.")
         stored: Deferred[None] = Deferred()  # cancelling it leaves the catalog lock held until the entry is applied
         change = self._server.documents.change
         change(lambda catalog: [COMPARISONS.put(catalog, KEY, document)] if self._may_write() else []).chainDeferred(

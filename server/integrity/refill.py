@@ -142,7 +142,7 @@ class Refills:
         if server.machine.checkpoint_refusal and not was_refused:
             self._stop_readers()
         is_stuck = node.is_paused and not self._source
-        server.replica.damage = f"{reason} {self.remedy}" if is_stuck else ""
+        server.replica.admission.set_damage(f"{reason} {self.remedy}" if is_stuck else "")
 
     # -- the sound member
 

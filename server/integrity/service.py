@@ -193,7 +193,8 @@ class IntegrityService:
         self.update_compactions()
         self._refilling.cancel()
         if finding is None:
-            server.machine.checkpoint_refusal = server.replica.damage = ""
+            server.machine.checkpoint_refusal = ""
+            server.replica.admission.set_damage("")
         else:
             self._refilling.start(self._refills.run, finding)
             self._recovering.cancel()

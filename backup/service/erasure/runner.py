@@ -185,7 +185,7 @@ class ErasureRunner:
         graph = TableGraph(past.records(data.catalog), data.catalog)
         planned = self._cover(row, keys, graph)
         covered = {table_id for coverage in planned for table_id in coverage.covered}
-        for reason in filter(None, map(data.read_only.reasons.get, covered - self._proxied().keys())):
+        for reason in filter(None, map(data.admission.read_only.get, covered - self._proxied().keys())):
             raise RewindError(reason)
         searched = covered.union(*(coverage.spared for coverage in planned))
         if new := searched - counted.table_ids:

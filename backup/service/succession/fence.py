@@ -83,11 +83,11 @@ class Fence:
         return replace(state, is_demoted=True) if self._is_demoting else state
 
     def sync(self) -> None:
-        """Opens or closes the commit gate according to `state`."""
+        """Refuses or admits writes according to `state`."""
         state = self.state
         if (refusal := state.refusal()) != self._refusal:
             was_current, self._refusal = not self._refusal, refusal
-            self._server.replica.refuse_writes(refusal, WRITABLE_COLLECTIONS)
+            self._server.replica.admission.set_refusal(self, refusal, WRITABLE_COLLECTIONS)
             log.warning("%s", " ".join(refusal.split()) or "This cluster is current, and accepts writes again.")
             if was_current != state.is_current:
                 self._on_change(state)

@@ -10,7 +10,7 @@ from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.fence import WRITABLE_COLLECTIONS
 from rewinddb.model.errors import RewindError
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.write_holds import DRAIN_POLL_S, WriteHold, draining_writers
+from rewinddb.server.data.admission import DRAIN_POLL_S, WriteHold
 from rewinddb.server.jobs.queue import JobQueue
 
 DRAIN_TIMEOUT_S: Final = 60.0
@@ -49,7 +49,7 @@ class RunningWriters:
                 await self._sleeper.sleep(DRAIN_POLL_S)
             _refuse(self._jobs())
             hold = WriteHold(WRITABLE_COLLECTIONS)
-            async with draining_writers(server.replica.holds, hold, server.reactor, until_s, has_queries):
+            async with server.replica.admission.draining(hold, server.reactor, until_s, has_queries):
                 _refuse([self._describe(item) for item in self._queries()])
                 yield
         finally:
@@ -64,7 +64,7 @@ class RunningWriters:
         This omits live replication, which never finishes, and queries that wait for a job, which may be this demotion.
         """
         replica, waiting = self._server.replica, self._server.documents.job_waiters
-        fibers = (one for one in replica.writers if one is not replica.read_only.exempt_fiber)
+        fibers = (one for one in replica.writers if one is not replica.admission.exempt_fiber)
         return [fiber.item for fiber in fibers if fiber.item is not None and fiber not in waiting]
 
     def _describe(self, item: Any) -> str:

@@ -19,7 +19,7 @@ from rewinddb.backup.service.succession.fence import LISTING_TIMEOUT_S, WRITABLE
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.write_holds import WriteHold
+from rewinddb.server.data.admission import WriteHold
 from rewinddb.server.jobs.sleeper import Sleeper
 
 log = logging.getLogger("rewinddb.backup")
@@ -50,7 +50,7 @@ class StartupCheck:
             return
         self._deadlines_s = {vault.id: seconds() + LAUNCH_TIMEOUT_S for vault in vaults}
         self._hold = WriteHold(WRITABLE_COLLECTIONS, lets_writers_finish=False)
-        server.replica.holds.append(self._hold)
+        server.replica.admission.add_hold(self._hold)
         self._hold_jobs(1)
         for vault in vaults:
             read = ensureDeferred(self._read(vault))
@@ -65,7 +65,7 @@ class StartupCheck:
         """Releases the writes once every vault has answered or missed its deadline."""
         now_s = self._server.launcher.seconds()
         if self._hold is not None and all(now_s >= self._deadlines_s[vault.id] for vault in self._unread()):
-            self._server.replica.holds.remove(self._hold)
+            self._server.replica.admission.remove_hold(self._hold)
             self._hold = None
             self._hold_jobs(-1)
 

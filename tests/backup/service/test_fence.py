@@ -24,7 +24,9 @@ class Server(ScriptedServer):
             machine=self,
             node=SimpleNamespace(last_index=10),
             directory=SimpleNamespace(identity=SimpleNamespace(cluster_id=self.context.cluster_id)),
-            replica=SimpleNamespace(refuse_writes=lambda refusal, writable: self.refusals.append(refusal)),
+            replica=SimpleNamespace(
+                admission=SimpleNamespace(set_refusal=lambda _, reason, writable: self.refusals.append(reason))
+            ),
         )
         self.fence = Fence(context, lambda state: None)
 

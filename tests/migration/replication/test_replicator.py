@@ -16,7 +16,7 @@ from rewinddb.model.effect import PUT_ROW, PUT_ROWS, expand_packed
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.row_digests import row_digest
-from rewinddb.server.data.replica import WriteRestrictions
+from rewinddb.server.data.admission import WriteAdmission
 from tests.commit_kit import gate_before
 
 TABLE = messages.TableSchema("22222222-2222-4222-8222-222222222222", "shop", "users")
@@ -35,7 +35,7 @@ def row_of(number, name):
 class Copy:
     def __init__(self):
         self.catalog = Catalog()
-        self.read_only = WriteRestrictions()
+        self.admission = WriteAdmission(None, None, (), list)
         self.rows = {}
         self.entries = self.applied_index = 0
         self.writing = gate_before(self).writing

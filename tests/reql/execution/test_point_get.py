@@ -177,7 +177,7 @@ def test_leader_without_a_lease_falls_back() -> None:
 
 def test_unapplied_soft_write_falls_back() -> None:
     world, body = ready()
-    world.data._leadership.newest_soft = (world.log.applied_index + 1, 1)
+    world.data.leadership.newest_soft = (world.log.applied_index + 1, 1)
     assert world.evaluator.try_inline(body, world.context("admin")) is None
 
 

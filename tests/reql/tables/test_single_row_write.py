@@ -218,7 +218,7 @@ def test_read_only_server_falls_back_to_the_general_path() -> None:
     world = new_world()
     query = r.table("t").insert({"id": 8, "fill": FILL})
     world.run(query)
-    world.data.refusal = "This server is read-only."
+    world.data.admission.set_refusal("test", "This server is read-only.")
     assert try_inline(world, r.table("t").insert({"id": 9, "fill": FILL})) is None
     with pytest.raises(ReqlOpFailedError, match="read-only"):
         world.run(r.table("t").insert({"id": 9, "fill": FILL}))
@@ -244,9 +244,9 @@ def test_write_that_would_be_rejected_does_not_run_inline() -> None:
     query = r.table("t").insert({"fill": FILL})
     world.run(query)
     assert try_inline(world, query, "jane") is None
-    world.data.refusal = "read only"
+    world.data.admission.set_refusal("test", "read only")
     assert try_inline(world, query) is None
-    world.data.refusal = ""
+    world.data.admission.set_refusal("test", "")
     world.log.can_serve = False
     assert try_inline(world, query) is None
 

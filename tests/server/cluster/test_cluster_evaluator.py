@@ -40,7 +40,7 @@ class FakeServer:
 
     def __init__(self):
         self.writers = set()
-        self.holds = []
+        self.admission = SimpleNamespace(is_held=False)
 
     def can_read(self):
         return self.can_serve

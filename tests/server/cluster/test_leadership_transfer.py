@@ -4,7 +4,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.server.cluster.cluster import WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
-from rewinddb.server.data.write_holds import DRAIN_POLL_S
+from rewinddb.server.data.admission import DRAIN_POLL_S, WriteAdmission
 
 
 class Leader:
@@ -12,12 +12,12 @@ class Leader:
 
     def __init__(self):
         self.is_leader = True
-        self.holds = []
+        self.admission = WriteAdmission(self, None, (), list)
         self.has_active_writers = True
         self.transfers = []
 
     def transfer_leadership(self, member):
-        self.transfers.append((member, bool(self.holds)))
+        self.transfers.append((member, self.admission.is_held))
 
 
 @pytest.fixture
@@ -38,11 +38,11 @@ def leadership_transfer(leader, clock):
 def test_transfer_waits_for_active_writers(leader, clock, leadership_transfer):
     leadership_transfer.transfer_to(2)
     clock.advance(DRAIN_POLL_S)
-    assert (leader.transfers, bool(leader.holds)) == ([], True)
+    assert (leader.transfers, leader.admission.is_held) == ([], True)
     leadership_transfer.transfer_to(3)
     leader.has_active_writers = False
     clock.advance(DRAIN_POLL_S)
-    assert (leader.transfers, bool(leader.holds)) == ([(3, True)], False)
+    assert (leader.transfers, leader.admission.is_held) == ([(3, True)], False)
     assert not clock.getDelayedCalls()
 
 
@@ -55,7 +55,7 @@ def test_wait_for_writers_times_out(leader, clock, leadership_transfer):
 def test_follower_forwards_the_transfer_at_once(leader, clock, leadership_transfer):
     leader.is_leader = False
     leadership_transfer.transfer_to(2)
-    assert (leader.transfers, bool(leader.holds)) == ([(2, True)], False)
+    assert (leader.transfers, leader.admission.is_held) == ([(2, True)], False)
 
 
 def test_longer_wait_is_cut_short_by_an_urgent_transfer(leadership_transfer, leader, clock):

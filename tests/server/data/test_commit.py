@@ -156,7 +156,7 @@ def test_batch_is_refused_after_another_write():
 def test_only_an_inherited_erasure_is_written_to_a_read_only_branch():
     server = Server()
     data, deletion = server.data, (DELETE_ROW, table_id(server), primary_key_bytes(1))
-    data.refusal = "The branch cannot be written to."
+    data.admission.set_refusal("test", "The branch cannot be written to.")
     with pytest.raises(ReqlOpFailedError):
         server.finish(start(server, lambda: erase(data, table_id(server))))
     server.finish(start(server, lambda: data.erase_rows(lambda catalog: [deletion], QUERY, is_inherited=True)))

@@ -40,7 +40,7 @@ class World:
             core=SimpleNamespace(raft_term=3),
             fail_waiters=lambda term, why: self.calls.append(("give up", term)),
         )
-        self.replica = SimpleNamespace(shortage="", may_delete=True)
+        self.set_shortage("")
         self.is_gone, self.fatal = False, []
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply)
         folder = SimpleNamespace(path="/data", check=self.check)
@@ -50,7 +50,10 @@ class World:
         )
         self.machine = self.space.machine
         self.error = None
-        self.space.begin(self.node, self.replica)
+        self.space.begin(self.node, self)
+
+    def set_shortage(self, reason, *, may_delete=True):
+        self.shortage, self.may_delete = reason, may_delete
 
     def check(self):
         if self.is_gone:
@@ -75,25 +78,25 @@ def test_no_write_is_refused_while_history_is_being_deleted():
     world.history.reclaim = lambda: True
     world.store.is_out_of_space = True
     world.tick(0)
-    assert (world.replica.shortage, world.calls[:3]) == ("", ["no spares", "release", "flush"])
+    assert (world.shortage, world.calls[:3]) == ("", ["no spares", "release", "flush"])
     world.history.reclaim, world.history.has_just_freed_space = lambda: False, True
     world.tick(200_000_000)  # the log has not retried yet
-    assert world.replica.shortage == "" and ("give up", 3) not in world.calls
+    assert world.shortage == "" and ("give up", 3) not in world.calls
     world.tick(0)  # the history was not what filled the disk
-    assert world.replica.shortage
+    assert world.shortage
 
 
 def test_write_refusal_has_hysteresis():
     world = World()
     assert world.calls == ["patient"]
     world.tick(39_000_000)
-    assert "read and deleted, but not written" in world.replica.shortage
+    assert "read and deleted, but not written" in world.shortage
     assert world.calls == ["release", "no spares", "flush"]
     assert [(issue.kind, issue.is_critical) for issue in world.space.issues()] == [("disk_full", True)]
     world.tick(45_000_000)  # not enough to resume
-    assert world.replica.shortage
+    assert world.shortage
     world.tick(61_000_000)
-    assert world.replica.shortage == ""
+    assert world.shortage == ""
     assert list(world.space.issues()) == []
 
 
@@ -102,7 +105,7 @@ def test_waiting_writes_fail_without_space():
     world.store.is_out_of_space = True
     world.tick(100_000_000)
     assert ("give up", 3) in world.calls
-    assert not world.replica.may_delete
+    assert not world.may_delete
 
 
 def test_log_limit_is_half_of_log_plus_free_space():
@@ -119,11 +122,11 @@ def test_full_disk_is_retryable_after_startup():
     with pytest.raises(Overloaded, match="No space left"):
         world.machine.apply([])
     world.tick(100_000_000)
-    assert "neither written nor deleted" in world.replica.shortage
+    assert "neither written nor deleted" in world.shortage
     world.error = None
     world.machine.apply([])
     world.tick(100_000_000)
-    assert world.replica.shortage == ""
+    assert world.shortage == ""
     world.machine.is_retry_enabled, world.error = False, NoSpace("No space left on device")
     with pytest.raises(NoSpace):
         world.machine.apply([])
@@ -145,7 +148,7 @@ def test_log_leaves_space_to_waiting_rows():
         world.tick(100_000_000)
         assert world.should_yield()
     world.tick(100_000_000)  # a snapshot has replaced the rows, so nothing retries
-    assert not world.should_yield() and world.replica.shortage == ""
+    assert not world.should_yield() and world.shortage == ""
 
 
 def test_engine_stalled_despite_free_space_is_fatal():

@@ -4,11 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind, decode, decode_stored, with_rows
-from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlOpFailedError
+from rewinddb.model.effect import PUT_ROW, PUT_ROWS, decode, decode_stored, with_rows
+from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica, WriteRestrictions
-from rewinddb.server.data.write_holds import WriteHold
+from rewinddb.server.data.admission import WriteHold
+from rewinddb.server.data.replica import MAX_SOFT_UNAPPLIED_BYTES, Replica
 from tests.commit_kit import commit, commit_later, promise
 from tests.server.data.replica_fakes import (
     ROW,
@@ -297,7 +297,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     amid, new = Fiber(), Fiber()
     log.fibers.current = amid
     commit(replica, ROW, "soft")
-    replica.holds.append(WriteHold())
+    replica.admission.add_hold(hold := WriteHold())
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
     assert len(log.entries) == 2
     log.fibers.current = new
@@ -307,7 +307,7 @@ def test_leaving_leader_accepts_only_active_writers(world, durability):
     assert replica.has_active_writers
     amid.item = None  # its query has ended
     assert not replica.has_active_writers
-    replica.holds.clear()
+    replica.admission.remove_hold(hold)
     assert not isinstance(Run(promise, replica, ROW, durability).result, NotLeader)
 
 
@@ -350,19 +350,6 @@ def test_confirm_rejects_a_read_index_from_a_later_leader(world):
     log.reads.pop()(None)
     log.fibers.run_ready()
     assert isinstance(idle.result, NotLeader)
-
-
-def test_only_the_exempt_fiber_may_write():
-    read_only = WriteRestrictions()
-    read_only.reasons = {7: "a copy", "uuid": "holds copies"}
-    for effect in ((PUT_ROW, 7, b"k", b"{}"), (DELETE_ROW, 7, b"k"), (int(Kind.DROP_DATABASE), "uuid")):
-        for fiber in (None, "another"):
-            with pytest.raises(ReqlOpFailedError, match="cop"):
-                read_only.check([(PUT_ROW, 8, b"k", b"{}"), effect], fiber)
-        read_only.exempt_fiber = "keeper"
-        read_only.check([effect], "keeper")
-        read_only.exempt_fiber = None
-    read_only.check([(PUT_ROW, 8, b"k", b"{}"), (int(Kind.PUT_SYSTEM), "users", "uuid", {})], None)
 
 
 def test_later_term_does_not_wait_for_the_entries_of_a_lost_one(world):

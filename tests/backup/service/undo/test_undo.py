@@ -278,9 +278,9 @@ def test_failure_before_first_row_reports_no_reverted_rows(shop):
 @pytest.mark.slow
 def test_failure_reports_reverted_rows(shop):
     begin(shop, shop.wrong)
-    shop.data.shortage = "The disk is full."
+    shop.data.admission.set_shortage("The disk is full.")
     shop.until(lambda: states(shop) == ["failed"])
-    shop.data.shortage = ""
+    shop.data.admission.set_shortage("")
     left = shop.ask(ITEMS.filter({"price": 0}).count())
     [row] = shop.ask(SYSTEM.table("undos").coerce_to("array"))
     done = f"Rows that were already reverted: {ROWS - 1 - left}. The same undo reverts the rest."
