@@ -57,7 +57,7 @@ def lift(query: list[Any]) -> tuple[ShapeKey | None, list[Any]]:
     """Lifts literals out of a parsed query, in place. Returns the key (None if not cacheable) and the literals."""
     parameters = _Lifted()
     try:
-        _lift_inside(query, 1, is_lifted=True, parameters=parameters, names={})
+        _lift_inside(query, 1, True, parameters, {})  # noqa: FBT003 (hot)
         text = orjson.dumps(query)
     except (NotCacheable, TypeError):  # orjson raises TypeError beyond 254 levels
         return None, parameters
@@ -109,7 +109,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
             return
         if rule == _DATUM:
             return
-        _lift_inside(arguments, 1, is_lifted=True, parameters=parameters, names=_renumber_variables(arguments, names))
+        _lift_inside(arguments, 1, True, parameters, _renumber_variables(arguments, names))  # noqa: FBT003 (hot)
         return
     if arguments.__class__ is list:
         if len(arguments) > MAX_ITEMS:
