@@ -1,6 +1,6 @@
 """The processes of RewindDB: assembly of all components, startup and shutdown.
 
-    assembly                                    creates the components of a server and connects them
+    assembly, components/                       creates the components of a server and connects them
     daemon, lifecycle, daemonize, launch        startup, signals, shutdown and fatal errors
     conversion/                                 deciding where the data come from, and converting RethinkDB's
     check_settings                              `serve --check-config`

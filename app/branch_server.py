@@ -99,10 +99,10 @@ def _init_branch_process(log_file: Path) -> None:
 
 
 _CALLS: Final[dict[str, Callable[[Assembly, Any], Awaitable[Any]]]] = {
-    process.LINK_ROWS: lambda assembly, folder: assembly.checkpoints.link_rows(folder),
-    process.DESCRIBE_LOG: lambda assembly, log_index: assembly.backups.history.describe_log(log_index),
-    process.ERASE: lambda assembly, erasures: assembly.erasures.inherit(erasures),
-    process.PURGE: lambda assembly, _: assembly.erasures.member.purge(),
+    process.LINK_ROWS: lambda assembly, folder: assembly.storage.checkpoints.link_rows(folder),
+    process.DESCRIBE_LOG: lambda assembly, log_index: assembly.features.backups.history.describe_log(log_index),
+    process.ERASE: lambda assembly, erasures: assembly.features.erasures.inherit(erasures),
+    process.PURGE: lambda assembly, _: assembly.features.erasures.member.purge(),
 }
 """What the parent server can request with `BranchProcess.call`."""
 

@@ -239,7 +239,7 @@ class Daemon:
         if self._is_stopping:
             return
         finish_promotion(self._directory)
-        self.assembly.declared_backups.log_new_issues()
+        self.assembly.features.declared_backups.log_new_issues()
         log_writer.flush(READY_FLUSH_TIMEOUT_S)
         for line in self._server.announcements():
             self._server.note(line)

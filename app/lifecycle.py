@@ -18,7 +18,6 @@ from twisted.internet.task import deferLater
 from rewinddb.app.assembly import Assembly
 from rewinddb.app.initial_data import check_password, initial_effects, read_password_file, warn_about_open_port
 from rewinddb.app.new_cluster.separation import recovery_effects, separation_effects
-from rewinddb.app.storage_files import close_storage
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
@@ -53,26 +52,26 @@ class Lifecycle:
         if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
         await server.cluster_service.wait_for_data_loss_check()
-        server.succession.fence.sync()
+        server.features.succession.fence.sync()
         if not server.inherited.is_branch:
-            server.integrity.start(server.files.unreadable)
+            server.features.integrity.start(server.storage.files.unreadable)
         server.node.start()
         server.cluster_service.start()
         await server.cluster_service.wait_until_caught_up()
-        server.replication.protect()
-        server.cutover.client_hold.sync()
+        server.features.replication.protect()
+        server.features.cutover.client_hold.sync()
         server.drivers.update_server_name()
         await self._separate()
-        await server.succession.startup_check.run()
+        await server.features.succession.startup_check.run()
         await self._write_initial_data()
-        await server.checkpoints.start_history()
-        await server.erasures.inherit(server.inherited.erasures)
+        await server.storage.checkpoints.start_history()
+        await server.features.erasures.inherit(server.inherited.erasures)
         server.index_builds.wake()
         server.space.begin(server.node, server.replica.admission)
-        server.backups.begin()
+        server.features.backups.begin()
         server.periodic_tasks.start(server.timers)
         has_written = server.replica.writers.__contains__
-        server.drivers.guard_queries(server.memory, server.on_long_step, has_written)
+        server.drivers.guard_queries(server.readers.memory, server.readers.on_long_step, has_written)
         check_password(server.settings, server.clients.login.needs_password())
         driver = server.settings.driver
         try:
@@ -81,15 +80,14 @@ class Lifecycle:
             raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
         server.system_tables.server_info = replace(server.system_tables.server_info, driver_port=server.listener.port)
         server.cluster_service.announce_ready()
-        if new_password and not server.succession.fence.state.is_current:
+        if new_password and not server.features.succession.fence.state.is_current:
             log.warning("the password of admin was not reset, because this cluster is demoted or replaced")
         elif new_password:
             await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
         warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
-        if server.readers is not None:
-            server.readers.begin()
-        await server.branches.begin()
-        server.integrity.update_compactions()
+        server.readers.begin()
+        await server.features.branches.begin()
+        server.features.integrity.update_compactions()
         server.is_started = True
 
     async def _write_initial_data(self) -> None:
@@ -132,7 +130,7 @@ class Lifecycle:
         """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""
         server = self._server
         applied = server.node.applied_index
-        recovered = server.recovered_to - server.recovered_from
+        recovered = server.storage.entries_to_replay
         automatically = "Automatically using" if server.settings.storage.cache_bytes == "auto" else "Using"
         yield f"{automatically} cache size of {server.memory_plan.cache_bytes >> 20} MB"
         yield f"Recovered to log position {applied} ({recovered} entries applied from the log)"
@@ -145,7 +143,7 @@ class Lifecycle:
 
     def note(self, line: str) -> None:
         """Adds a printed line to the system table `logs`."""
-        self._server.recent_log.note(line)
+        self._server.queries.recent_log.note(line)
 
     def drain(self, timeout_s: float) -> Deferred[None]:
         """Shuts down gracefully: refuses new connections, lets queries finish, archives the log and flushes to disk."""
@@ -155,15 +153,15 @@ class Lifecycle:
         server = self._server
         server.is_stopping = True
         server.deleted_log.tick()
-        server.replication.log_proofs()
-        await server.departures.announce()
+        server.features.replication.log_proofs()
+        await server.features.departures.announce()
         await self._stop_listening()
-        await server.branches.stop()
+        await server.features.branches.stop()
         if server.web is not None:
             await server.web.stop()
         await self._drain_connections(timeout_s)
         if server.is_started:
-            await server.departures.depart()
+            await server.features.departures.depart()
         server.index_builds.stop()
         self._stop_tasks()
         await server.node.stop()
@@ -189,48 +187,34 @@ class Lifecycle:
         """Closes all files. Called after the reactor has stopped."""
         server = self._server
         stop_cpu_timer()
-        if server.readers is not None:
-            server.readers.stop()
-        server.recent_log.detach()
-        if server.audit is not None:
-            server.audit.close()
-        for helper in (server.javascript, server.http_client, server.threads):
-            if helper is not None:
-                helper.close()
-        server.views.close_all()
-        server.time_travel.close_all()
-        close_storage(server.machine)
+        server.readers.stop()
+        server.queries.close()
+        server.features.time_travel.close_all()
+        server.storage.close()
 
     def reopen(self) -> None:
         """Makes branches and reader processes reopen their log files and certificates."""
-        self._server.branches.reopen()
-        if self._server.readers is not None:
-            self._server.readers.reopen()
+        self._server.features.branches.reopen()
+        self._server.readers.reopen()
 
     # -- internals
 
     async def _stop_listening(self) -> None:
         """Stops accepting connections in all of the server's processes."""
-        if self._server.readers is not None:
-            self._server.readers.stop_accepting()
+        self._server.readers.stop_accepting()
         await self._server.listener.stop()
 
     async def _drain_connections(self, timeout_s: float) -> None:
         """Gives queries, including those in reader processes, `timeout_s` to finish."""
         server = self._server
-        others = None if server.readers is None else server.readers.drain(timeout_s)
+        others = server.readers.drain(timeout_s)
         await server.clients.drain(timeout_s)
-        if others is not None:
-            await others
+        await others
 
     def _stop_tasks(self) -> None:
         server = self._server
-        server.integrity.stop()
-        server.context.documents.queues.stop()
-        server.cutover.stop()
-        server.replication.stop()
-        server.backups.stop()
-        server.checkpoints.stop()
+        server.features.stop()
+        server.storage.checkpoints.stop()
         server.periodic_tasks.stop()
 
     async def _start_web(self, web: Any) -> None:

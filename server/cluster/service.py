@@ -1,4 +1,4 @@
-"""Assembles a server's cluster components: log, links, snapshots, query forwarding and membership.
+"""Assembles a server's cluster components: log, links, snapshots and membership.
 
 The order matters: the log is opened with the snapshot that the stored rows came from, then the links get this member's
 identity, and only then does the Raft node start.
@@ -31,19 +31,15 @@ from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
-from rewinddb.reql.context.env import World
-from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server import VERSION
 from rewinddb.server.cluster import departure, follower_feeds, view_routing
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.cluster_evaluator import ClusterEvaluator
 from rewinddb.server.cluster.data_loss_guard import DataLossGuard
 from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.discovery_client import DiscoveryClient
 from rewinddb.server.cluster.discovery_handler import DiscoveryHandler
 from rewinddb.server.cluster.discovery_protocol import normalize_peers
 from rewinddb.server.cluster.discovery_state import current_residence, read_discovery_state, update_discovery_state
-from rewinddb.server.cluster.follower_evaluator import FollowerEvaluator
 from rewinddb.server.cluster.initial_log import founding_member_effects, write_initial_entries
 from rewinddb.server.cluster.invitations import invitations_table
 from rewinddb.server.cluster.join import advertised_address, server_name
@@ -60,7 +56,6 @@ from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
 from rewinddb.server.cluster.snapshot_files import FORMAT
 from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
 from rewinddb.server.data.replica import Replica
-from rewinddb.server.data.views import Views
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
 from rewinddb.server.host.loop_timers import LoopTimers
@@ -235,46 +230,17 @@ class ClusterService:
         self,
         *,
         node: Node,
-        evaluator: Evaluator,
-        world: World,
+        forwarder: Forwarder,
         replica: Replica,
-        views: Views,
         feeds: follower_feeds.FollowerFeeds,
         fibers: FiberPool,
         server_info: Callable[[], ServerInfo],
         propose: Callable[[list[Effect]], Deferred[None]],
         query_count: Callable[[], int],
-    ) -> Forwarder:
-        """Returns the evaluator for client queries, which runs them locally or forwards them to the leader.
-
-        `query_count` returns the number of client queries received so far.
-        """
-        self._node = node
+    ) -> None:
+        """Creates the membership service. `query_count` returns the number of client queries received so far."""
+        self._node, self._forwarder = node, forwarder
         node.follower_reads.newest_soft = lambda: replica.newest_soft
-        on_follower = FollowerEvaluator(world, self._machine.store, node.follower_reads, feeds, fibers)
-        local_evaluator = ClusterEvaluator(evaluator, on_follower, node, replica, fibers, world.system.is_local)
-        router = view_routing.ViewRouter(
-            local_evaluator,
-            evaluator,
-            views,
-            node,
-            tables=lambda: self.remote_tables,
-            forwarder=lambda: self._forwarder,
-            has_feature=self.links.has_feature,
-        )
-        identity = self._directory.identity
-        channel = LinkChannel(self.links)
-        self._forwarder = forwarder = Forwarder(
-            router,
-            channel,
-            own_id=identity.member_id,
-            leader=lambda: node.leader_id,
-            silent_ms=lambda: node.silent_ms,
-            pool=fibers,
-            feed_order=feeds,
-            raft_term=lambda: node.core.raft_term,
-            catalog=self._machine.catalog,
-        )
         probe = LatencyProbe(node, self._timers)
         self._linked_node = LinkedNode(
             node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count, probe.totals
@@ -308,7 +274,6 @@ class ClusterService:
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)
         )
         self._slow_leader = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
-        return forwarder
 
     def _local_member(self, name: str) -> LocalMember:
         identity = self._directory.identity

@@ -53,14 +53,6 @@ class StatePublisher:
             tables, feeds.on_changes, feeds.when_delivered, _request_delivery, self._mark_shared
         )
 
-    def wrap_machine(self, machine: StateMachine) -> StateMachine:
-        """Wraps the node's state machine so that its progress is published to readers first."""
-        return PublishingMachine(machine, self.applied)
-
-    def wrap_transport(self, transport: Transport) -> Transport:
-        """Wraps the node's transport so that the lease is published before any Raft message is sent."""
-        return PublishingTransport(transport, self.publish_lease)
-
     def applied(self, log_index: int) -> None:
         """Publishes the applied index."""
         slots = self._slots

@@ -77,7 +77,7 @@ def give_all_away() -> None:
         from twisted.internet import reactor
 
         readers = server.readers
-        while readers is not None and sum(reader.is_ready for reader in readers.running) < readers.count:
+        while sum(reader.is_ready for reader in readers.running) < readers.count:
             if server.space.is_short:
                 return  # readers start once there is space
             await deferLater(reactor, 0.02)  # type: ignore[arg-type]

@@ -72,9 +72,7 @@ if __name__ == "__main__":
 
     def install_reactor() -> Any:
         loop = install()
-        from rewinddb.app import assembly
-
-        assembly.RETHINKDB_VERSION = driver_service.RETHINKDB_VERSION = VERSION
+        driver_service.RETHINKDB_VERSION = VERSION
         forget_terms()
         use_older_functions()
         keep_few_system_tables()

@@ -1,0 +1,1 @@
+"""Groups of components that `app.assembly` creates in one step."""

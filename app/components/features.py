@@ -1,0 +1,214 @@
+"""The services that are built on the core of a server: backups, branches, erasure, migration and integrity checks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from functools import partial
+
+from rewinddb.app.components.storage import Storage
+from rewinddb.app.storage_files import open_storage
+from rewinddb.backup.service.declared.service import DeclaredBackups
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
+from rewinddb.backup.service.erasure.local_purge import PurgePorts
+from rewinddb.backup.service.erasure.service import ErasureService
+from rewinddb.backup.service.startup import create_backup_service
+from rewinddb.backup.service.succession.service import SuccessionService
+from rewinddb.backup.service.time_travel.cache import create_time_travel
+from rewinddb.backup.service.time_travel.history_log import HistoryLog
+from rewinddb.backup.service.time_travel.inherited_log import InheritedEntries
+from rewinddb.backup.service.vault_progress import ArchiveAtStop
+from rewinddb.branches.diff.service import branch_diffs_table
+from rewinddb.branches.erasure import BranchErasures
+from rewinddb.branches.process import BranchEntryPoint
+from rewinddb.branches.service import create_branch_service
+from rewinddb.branches.table import branches_table
+from rewinddb.migration.cutover.service import CutoverService
+from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
+from rewinddb.migration.replication.ownership import OWNERSHIP
+from rewinddb.migration.replication.service import create_replication
+from rewinddb.migration.source_jobs.service import SourceJobs
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.succession import SUCCESSION
+from rewinddb.server.cluster.service import ClusterService
+from rewinddb.server.context import ServerContext
+from rewinddb.server.data.expiry import RowExpiry
+from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.data.views import Views
+from rewinddb.server.integrity.comparison import COMPARISONS
+from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
+from rewinddb.server.readers.service import NoReaders, Readers
+
+
+class Features:
+    """Creates these services, connects them to each other, and passes the server's events on to them."""
+
+    def __init__(
+        self,
+        context: ServerContext,
+        storage: Storage,
+        *,
+        cluster: ClusterService,
+        readers: Readers | NoReaders,
+        views: Views,
+        retention: LogRetention,
+        log_limit: Callable[[], int],
+        end_feeds: Callable[[], None],
+        on_fatal: Callable[[Exception], None],
+    ) -> None:
+        self._context = context
+        self._readers = readers
+        self._views = views
+        self._retention = retention
+        settings, checkpoints = context.settings, storage.checkpoints
+
+        self.backups = create_backup_service(context, checkpoints=checkpoints, log_limit=log_limit)
+        self.departures = cluster.create_departures(ArchiveAtStop(self.backups.progress))
+        self.succession = SuccessionService(context, self.backups, end_feeds)
+        self.declared_backups = DeclaredBackups(context, self.backups)
+
+        history = self.backups.history
+        self.time_travel = create_time_travel(context, history=history)
+        recent_bytes = settings.log.segment_bytes * 9 // 8  # so that a live stream stays in it at a new segment
+        self._history_log = local_log = HistoryLog(
+            context.replica,
+            context.fibers,
+            describe=history.current_log,
+            first_index=checkpoints.first_index,
+            recent_index=lambda: retention.newest(recent_bytes),
+        )
+        self._inherited_log = InheritedEntries(local_log, history, context.fibers, settings.log.retain_bytes)
+        context.replica.retained = self._inherited_log
+
+        self.branches = create_branch_service(
+            context,
+            checkpoints=checkpoints,
+            history=history,
+            launcher=self.backups.launcher,
+            entry_point=BranchEntryPoint("rewinddb.app.branch_preload"),
+        )
+        diffs = branch_diffs_table(self.branches, history, context)
+        context.system_tables.add(branches_table(self.branches, context), diffs)
+        self.erasures = ErasureService(
+            context,
+            self.backups,
+            branches=BranchErasures(self.branches, self.backups.context.sleeper),
+            ports=PurgePorts(checkpoints=checkpoints, retention=retention, unlink_copies=self._unlink_copies),
+            close_snapshots=self._close_snapshots,
+        )
+
+        self.replication = create_replication(context)
+        self.backups.connect_source(SourceJobs(context, self.backups, self.replication))
+        self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
+
+        self.integrity = IntegrityService(
+            context, cluster, storage.files.record, self._integrity_ports(storage, on_fatal)
+        )
+        self._expiry = RowExpiry(
+            context.replica,
+            context.fibers,
+            storage.disk,
+            context.log_time.retention_ms,
+            settings.limits.expiry_rows_per_second,
+        )
+
+        retention.needs += [
+            self.integrity.keep_from,
+            self.backups.keep_from,
+            self.cutover.reverse_replication.keep_from,
+        ]
+        context.log_time.connect(
+            context.node,
+            context.machine.catalog.documents,
+            context.documents.change,
+            context.shared_status,
+            readers.publish_time,
+            self.backups.scheduler.clock_step_effects,
+        )
+        self._collection_listeners = self._create_collection_listeners()
+
+    def tasks(self) -> list[Callable[[], object]]:
+        """Returns what must be called every second."""
+        return [
+            self.backups.tick,
+            self.succession.tick,
+            self.declared_backups.tick,
+            self._context.documents.queues.tick,
+            self.replication.tick,
+            self.cutover.tick,
+            self.time_travel.tick,
+            self._inherited_log.tick,
+            self._history_log.close_scans,
+            self.branches.tick,
+            self.erasures.tick,
+            self.integrity.tick,
+            self._expiry.tick,
+        ]
+
+    def stop(self) -> None:
+        self.integrity.stop()
+        self._context.documents.queues.stop()
+        self.cutover.stop()
+        self.replication.stop()
+        self.backups.stop()
+
+    def state_replaced(self) -> None:
+        """Called after a snapshot has replaced the applied state."""
+        self.integrity.files_replaced()
+        for collection in self._collection_listeners:
+            self.collection_changed(collection)
+
+    def collection_changed(self, collection: str) -> None:
+        for listener in self._collection_listeners.get(collection, ()):
+            listener()
+
+    def _create_collection_listeners(self) -> dict[str, list[Callable[[], object]]]:
+        """Returns what to call, by collection, when one of its system documents is written or deleted.
+
+        A snapshot may change any document, so it calls all listeners, in this order. A listener runs while the entry
+        is being applied, before any query can see it. One that may write or wake queries is deferred.
+        """
+
+        def deferred(listener: Callable[[], None]) -> Callable[[], object]:
+            return partial(self._context.timers.callLater, 0, listener)
+
+        listeners: dict[str, list[Callable[[], object]]] = {
+            VAULTS.name: [self.integrity.vaults_changed],
+            COMPARISONS.name: [self.integrity.comparison_changed],
+            ERASURE_LIST.name: [self.erasures.member.list_changed],
+            SUCCESSION.name: [self.succession.on_document],
+            REPLICATED_TABLES.name: [self.replication.protect],
+            SOURCES.name: [deferred(self.replication.sources_changed)],
+            OWNERSHIP.name: [self.replication.protect, deferred(self.cutover.client_hold.sync)],
+        }
+        for collection, queue in self._context.documents.queues.items():
+            listeners.setdefault(collection, []).append(deferred(queue.on_applied))
+        return listeners
+
+    def _integrity_ports(self, storage: Storage, on_fatal: Callable[[Exception], None]) -> IntegrityPorts:
+        def vaults() -> Iterable[VaultDocument]:
+            return self._context.documents.all(VAULTS).values()
+
+        return IntegrityPorts(
+            checkpoints=storage.checkpoints,
+            vaults=lambda: [vault.access.as_plain() for vault in vaults()],
+            archived_index=lambda: min((vault.noted_index for vault in vaults()), default=None),
+            open_rows=lambda rows: open_storage(rows, replace(storage.rocks, compacts=False)),
+            close_past_states=self.time_travel.evict_all,
+            stop_readers=self._readers.restart,
+            on_fatal=on_fatal,
+        )
+
+    def _close_snapshots(self) -> None:
+        """Closes everything that may serve rows from before an erasure."""
+        self._views.close_all()
+        self.time_travel.evict_all()
+        self._inherited_log.discard()
+        self._history_log.close_scans()
+        self.backups.undos.conflicts.forget_all()
+
+    def _unlink_copies(self) -> None:
+        self._context.feeds.streams.end_before(self._retention.discard_before)
+        self.integrity.files_replaced()
+        self._close_snapshots()
+        self._readers.renew_checkpoints()
