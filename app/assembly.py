@@ -372,7 +372,7 @@ class Assembly:
         readers, in_readers = self.readers, ReaderQueries(self.readers.running, self.fibers)
         self.jobs_table = add_monitoring(
             context,
-            queries=[self.clients, self.evaluator, in_readers],
+            queries=[self.clients, self.evaluator.served, in_readers],
             connections=[self.clients.users, in_readers],
             traffic=self.queries.traffic,
             query_stats=self.queries.stats,
@@ -459,7 +459,7 @@ class Assembly:
             if self.is_stopping:
                 self.clients.close_feeds()
             self.live.fail_all()
-            self.evaluator.abort_served_feeds()
+            self.evaluator.served.abort_feeds()
         self._follower_feeds.announce()
         self.context.cluster.leadership_changed()
 

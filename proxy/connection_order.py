@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
+from rewinddb.proxy.query_analysis import Ordering, ordering_of
 from rewinddb.reql.context.noreply_order import Connection, connection_of
 from rewinddb.reql.context.responses import DoneCallback, QueryContext
 
@@ -85,6 +86,12 @@ class Place:
         self._previous, queue.last = queue.last, self
         if self._previous is not None:
             self._previous._next = self
+
+    def classify(self, body: bytes) -> bool:
+        """Returns whether the query must keep its order. It takes its place first, because parsing may yield."""
+        ordering = ordering_of(body, self._fibers.maybe_yield)
+        self.is_blocking &= ordering is Ordering.FULL
+        return ordering is not Ordering.NONE
 
     def wait(self) -> Chain | None:
         """Waits for this write's turn. Returns the chain that it must join, or None if it may run anywhere."""

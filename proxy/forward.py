@@ -3,35 +3,18 @@
 Invariant: a query is forwarded only if it has had no effect locally, and a write runs at most once. If the link breaks
 while a write is in flight, the driver gets an indeterminate error; reads are retried.
 
-Invariant: every request gets a response or an error. The two sides notice a broken link at different times, so either
-may have forgotten a query that the other still holds. The follower therefore lists its open queries periodically. The
-leader fails those that it does not know, and stops those that are not listed.
-
-Messages are MessagePack arrays; the follower assigns each query its `number`:
-
-    follower ─► leader   [START, number, user, host, port, flags, body, login, chain]     the last two are optional
-                         [MORE, number]              fetch the next batch of an open stream
-                         [STOP, number]              cancel the query
-                         [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
-    leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open, rows read, index]
-                         [ERROR, number, class, message, path]
-                         [AFTER, number, log index, one of these]   only to a member that has announced feeds
-
-`chain` is [number of its first query, Raft term]; see `connection_order`. Older leaders get one write at a time.
+This is the sender. `served_queries` is the receiver, and `forward_protocol` has their messages.
 """
 
 from __future__ import annotations
 
-import logging
-from collections import defaultdict, deque
+from collections import deque
 from collections.abc import Callable
-from functools import cached_property, partial
-from typing import Any, Final, Protocol
-from uuid import UUID, uuid5
+from functools import partial
+from typing import Any, Final
 
 import msgspec
 
-from rewinddb.model import errors
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
@@ -39,33 +22,40 @@ from rewinddb.model.errors import (
     STREAM_LOST,
     NotLeader,
     ReqlError,
-    ReqlInternalError,
     ReqlOpFailedError,
     ReqlOpIndeterminateError,
-    ReqlResourceLimitError,
 )
-from rewinddb.model.users import USERS, Login
 from rewinddb.operating_system.os_calls import monotonic_seconds
-from rewinddb.proxy.clients import RunningQuery
-from rewinddb.proxy.connection_order import Chain, ConnectionOrder, Place, RefusedChains
+from rewinddb.proxy.connection_order import Chain, ConnectionOrder, Place
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.frames import as_atom
-from rewinddb.proxy.logins import login_revoked
+from rewinddb.proxy.forward_protocol import (
+    AFTER,
+    ERROR,
+    MORE,
+    NOREPLY,
+    OPEN,
+    REPORTS_READS,
+    RESPONSES,
+    RETRY_INTERVAL_S,
+    RETURNS_EMPTY,
+    START,
+    STOP,
+    FeedOrder,
+    LinkLost,
+    MemberChannel,
+    decode_error,
+)
 from rewinddb.proxy.query_analysis import (
     CHANGES_MARKER,
-    Ordering,
     is_emergency_repair,
     may_write,
-    ordering_of,
     rewrite_for_any_member,
     root_has_trait,
 )
-from rewinddb.proxy.query_start import QueryEntryPoint
-from rewinddb.proxy.session import KILLED
+from rewinddb.proxy.served_queries import ServedQueries
 from rewinddb.reql.context.noreply_order import connection_of
 from rewinddb.reql.context.responses import (
-    ATOM,
     Cursor,
     DeferredResponse,
     DoneCallback,
@@ -74,21 +64,10 @@ from rewinddb.reql.context.responses import (
     QueryContext,
     Response,
 )
-from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES
 from rewinddb.reql.syntax.traits import WRITES_ROWS
 
-log = logging.getLogger("rewinddb.proxy")
-
-START, MORE, STOP, ANSWER, ERROR, OPEN, AFTER = range(7)
-RETURNS_EMPTY: Final = 1
-NOREPLY: Final = 2
-REPORTS_READS: Final = 4  # requests the last two items of ANSWER, which older followers do not accept
-
-QUERY_ID_NAMESPACE: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of the ids of forwarded queries
-
 LEADER_WAIT_S: Final = 10.0  # how long a query waits for a leader
-RETRY_INTERVAL_S: Final = 0.05
 LIST_OPEN_EVERY_TICKS: Final = 3
 LEADERLESS_AFTER_MS: Final = 3000  # longer than an election; after this, cluster status queries run without a leader
 
@@ -98,43 +77,6 @@ EMERGENCY_REPAIR_UNSUPPORTED: Final = (
     "the surviving server with the longest log and start it with `rewinddb serve --as-new-cluster`.  This repairs all "
     "tables at once.  Writes that only the lost servers had are not recovered."
 )
-
-
-class MemberChannel(Protocol):
-    """The links to other members, as used for queries. `max_bytes` is the maximum message size."""
-
-    max_bytes: int
-
-    def send(self, member: int, payload: bytes) -> bool:
-        """Sends to a member. Returns False if the link is full or down in either direction."""
-
-    def offer(self, member: int, payload: bytes) -> bool:
-        """Like `send`, but also returns False if the link is congested, which leaves room for other messages."""
-
-    def when_drained(self, member: int, call: Callable[[], None]) -> bool:
-        """Returns whether the link is congested. If so, calls `call` when that ends, unless the link breaks."""
-
-    def checks_chains(self, member: int) -> bool:
-        """Whether a member's version accepts a START with a chain."""
-
-    def checks_logins(self, member: int) -> bool:
-        """Whether a member's version accepts a START with a login."""
-
-
-class FeedOrder(Protocol):
-    """Orders forwarded writes and the feeds that followers serve (`server/cluster/follower_feeds`)."""
-
-    def changed_index(self, member: int) -> int:
-        """The last applied entry that has changed a table with feeds on that member."""
-
-    def is_delivered(self, log_index: int) -> bool:
-        """Whether this member's feeds have sent the changes up to an entry."""
-
-    def when_delivered(self, log_index: int, done: DoneCallback) -> None: ...
-
-
-class LinkLost(Exception):
-    """The link broke while a query was running on the other server."""
 
 
 class Forwarder:
@@ -162,16 +104,12 @@ class Forwarder:
         feed_order: FeedOrder | None = None,
         raft_term: Callable[[], int] = lambda: 0,
     ) -> None:
-        self.feed_order = feed_order
-        self._catalog = catalog
+        self._feed_order = feed_order
         self._raft_term = raft_term
-        self._is_relay = isinstance(local, Forwarder)  # it passes a reader's queries on to the server's forwarder
         schedule = ConnectionScheduler(pool.timers, pool.seconds).enqueue
         self._order: ConnectionOrder = local._order if isinstance(local, Forwarder) else ConnectionOrder(schedule)
         self._queues = self._order.queues
-        self._refused: defaultdict[int, RefusedChains] = defaultdict(RefusedChains)
         self._backlogs: dict[int, deque[_ForwardedQuery]] = {}  # the queries that wait for a congested link
-        self.seconds = seconds
         self._local = local
         self.try_inline = local.try_inline
         self._channel = channel
@@ -181,11 +119,20 @@ class Forwarder:
         self._pool = pool
         self._last_number = 0
         self._forwarded: dict[int, _ForwardedQuery] = {}
-        self._serving: dict[tuple[int, int], _ServedQuery] = {}
-        self._unsent: set[_UnsentResponse] = set()
         self._missed_stop: set[int] = set()  # members to which a STOP could not be sent
         self._ticks = 0
         self.expects_leader: Callable[[], bool] = lambda: True  # if False, queries do not wait for one
+        self.served = ServedQueries(
+            local,
+            channel,
+            pool,
+            catalog,
+            self._order,
+            is_relay=isinstance(local, Forwarder),
+            seconds=seconds,
+            feed_order=feed_order,
+            raft_term=raft_term,
+        )
 
     # -- for drivers
 
@@ -193,7 +140,7 @@ class Forwarder:
         """Runs a query here or on the leader; raises ReqlError."""
         if (context.noreply or self._queues) and (place := self._order.enter(context)) is not None:
             try:
-                if self._is_ordered(body, place):
+                if place.classify(body):
                     return self._start_in_order(body, context, place)
             finally:
                 place.leave()
@@ -204,12 +151,6 @@ class Forwarder:
         except NotLeader:
             pass
         return self._start_on_leader(body, context)
-
-    def _is_ordered(self, body: bytes, place: Place) -> bool:
-        """Classifies a query. It takes its place first, because parsing may yield."""
-        ordering = ordering_of(body, self._pool.maybe_yield)
-        place.is_blocking &= ordering is Ordering.FULL
-        return ordering is not Ordering.NONE
 
     def _takes_path_of_writes(self, body: bytes) -> bool:
         """Whether a read goes to the leader behind its connection's `noreply` writes, instead of overtaking them."""
@@ -321,7 +262,7 @@ class Forwarder:
         self._backlogs.pop(member, None)
 
     def _wait_for_feeds(self, log_index: int, body: bytes) -> None:
-        order = self.feed_order
+        order = self._feed_order
         if order is None or order.is_delivered(log_index):
             return
         if len(body) >= LARGE_QUERY_BYTES or root_has_trait(body, WRITES_ROWS) or may_write(body):
@@ -333,18 +274,18 @@ class Forwarder:
         """Handles a message from another server. Raises msgspec.DecodeError if it is malformed."""
         message = msgspec.msgpack.decode(payload)
         kind, number = message[0], message[1]
-        if kind in (ANSWER, ERROR, AFTER):
+        if kind in RESPONSES:
             query = self._forwarded.get(number)
             if query is not None and query.leader == member:
                 query.on_answer(message)
         elif kind == START:
-            self._serve(member, message)
+            self.served.start(member, message)
         elif kind == OPEN:
-            self._reconcile(member, set(message[2]))
-        elif (served := self._serving.get((member, number))) is not None:
-            served.continue_stream() if kind == MORE else served.stop()
+            self.served.reconcile(member, set(message[2]))
         elif kind == MORE:
-            self._answer_unknown(member, number)
+            self.served.continue_stream(member, number)
+        else:
+            self.served.stop(member, number)
 
     def tick(self) -> None:
         """Lists the open queries to the members that run them. Call every second."""
@@ -359,48 +300,6 @@ class Forwarder:
             if self._channel.send(member, msgspec.msgpack.encode((OPEN, 0, open_numbers))):
                 self._missed_stop.discard(member)
 
-    def _reconcile(self, member: int, open_numbers: set[int]) -> None:
-        """Messages arrive in order: every listed query was started here, and a response already sent comes first."""
-        served = {number: query for (sender, number), query in self._serving.items() if sender == member}
-        unsent = {unsent.number for unsent in self._unsent if unsent.member == member}
-        for number in open_numbers - served.keys() - unsent:
-            self._answer_unknown(member, number)
-        for number in served.keys() - open_numbers:
-            served[number].stop()
-
-    def _answer_unknown(self, member: int, number: int) -> None:
-        self.answer(member, (ERROR, number, *encode_error(LinkLost(STREAM_LOST))))
-
-    # -- for the system tables
-
-    def running(self, query_id: str = "") -> list[RunningQuery]:
-        """Lists the queries and open streams that other servers have forwarded, or only the one with this ID."""
-        return [served.as_running_query() for served in self._serving.values() if query_id in ("", served.query_id)]
-
-    def kill(self, query_id: str) -> bool:
-        """See `Clients.kill`."""
-        for served in list(self._serving.values()):
-            if served.query_id == query_id:
-                if served.fiber is None or served.fiber is not self._pool.current:
-                    served.kill(KILLED)
-                return True
-        return False
-
-    def check_logins(self) -> None:
-        """Cancels the queries served for logins that are no longer valid. Call after a change of users."""
-        for served in list(self._serving.values()):
-            login = served.login
-            if login is not None and not self._is_valid(login):
-                served.kill(login_revoked(login.user))
-
-    def abort_served_feeds(self) -> None:
-        """Call when leadership is lost: write responses no longer take the same link as these feeds' changes."""
-        for served in list(self._serving.values()):
-            served.abort_feed()
-
-    def _is_valid(self, login: Login) -> bool:
-        return login.matches(USERS.get(self._catalog, login.user))
-
     # -- link failures
 
     def lost(self, member: int) -> None:
@@ -411,23 +310,7 @@ class Forwarder:
         self._backlogs.pop(member, None)
         for query in [query for query in self._forwarded.values() if query.leader == member]:
             query.fail(LinkLost())
-        for served in [served for (sender, _), served in self._serving.items() if sender == member]:
-            served.stop()
-        for unsent in [unsent for unsent in self._unsent if unsent.member == member]:
-            self._unsent.discard(unsent)
-
-    def answer(self, member: int, reply: tuple[Any, ...]) -> None:
-        """Sends a response, and retries in the background if the link does not accept it."""
-        payload = msgspec.msgpack.encode(reply)
-        if len(payload) > self._channel.max_bytes:
-            error = ReqlResourceLimitError(
-                f"The response has {len(payload)} bytes; servers can forward at most {self._channel.max_bytes}."
-            )
-            payload = msgspec.msgpack.encode((ERROR, reply[1], *encode_error(error)))
-        if not self._channel.send(member, payload):
-            unsent = _UnsentResponse(self, member, reply[1], payload)
-            self._unsent.add(unsent)
-            self._pool.run(_UnsentResponse.send, unsent, _UnsentResponse.sent)
+        self.served.lost(member)
 
     @property
     def forwarded_count(self) -> int:
@@ -448,38 +331,6 @@ class Forwarder:
             if query.is_waiting:
                 query.send_stop()
                 query.fail(LinkLost())
-
-    def _serve(self, member: int, message: list[Any]) -> None:
-        _, number, user, host, port, flags, body, *checked = message
-        login = Login(*checked[0]) if checked and checked[0] else None
-        chain = None
-        if len(checked) > 1:
-            chain = checked[1]
-            self._refused[member].on_arrival(number)
-        if login is not None and not self._is_valid(login):
-            if chain is not None:
-                self._refused[member].add(chain[0])
-            # One of the two catalogs is behind. The sender retries until this one catches up, or its own does and
-            # it closes the connection.
-            self.answer(member, (ERROR, number, *encode_error(NotLeader(login_revoked(user)))))
-            return
-        context = QueryContext(
-            user,
-            (host, port),
-            -member,
-            self._pool,
-            returns_empty_batches=bool(flags & RETURNS_EMPTY),
-            noreply=bool(flags & NOREPLY),
-            accepts_deferred=True,
-            login=login,
-        )
-        query = _ServedQuery(self, member, number, body, context)
-        if chain is not None or (self._queues and connection_of(context) in self._queues):
-            query.chain, context.needs_fiber = chain, True
-        query.reports_reads = bool(flags & REPORTS_READS)
-        text = query.start(number, body, context)
-        if text is not None:
-            self.answer(member, (ANSWER, number, ATOM, [text], [], None, False))
 
 
 class _ForwardedQuery:
@@ -574,189 +425,3 @@ class _ForwardedQuery:
 
     def _forget(self) -> None:
         self._forwarder._forwarded.pop(self.number, None)
-
-
-class _ServedQuery(QueryEntryPoint):
-    """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
-
-    reports_reads = False
-    chain: tuple[int, int] | None = None  # as in START
-
-    def __init__(self, forwarder: Forwarder, member: int, number: int, body: bytes, context: QueryContext) -> None:
-        super().__init__(forwarder._local, forwarder._pool)
-        self._forwarder = forwarder
-        self._member = member
-        self._number = number
-        self._body = body
-        self._context = context
-        self.login = context.login
-        self._cursor: Cursor | None = None
-        self._is_stopped = False
-        self._kill_error: ReqlError | None = None  # set when the query is killed
-        self._changed_index = 0 if forwarder.feed_order is None else forwarder.feed_order.changed_index(member)
-        self._start_s = forwarder.seconds()
-        self.fiber: Any = None  # set by the pool while it runs
-
-    @cached_property
-    def query_id(self) -> str:
-        return str(uuid5(QUERY_ID_NAMESPACE, f"{self._member} {self._number}"))
-
-    def as_running_query(self) -> RunningQuery:
-        """The query as a row of the table `jobs`."""
-        context = self._context
-        elapsed_s = self._forwarder.seconds() - self._start_s
-        return RunningQuery(self.query_id, context.connection_id, context.user, context.address, elapsed_s, self._body)
-
-    def kill(self, message: str) -> None:
-        """Cancels the query. The driver receives the message in its pending or next response."""
-        self._kill_error = ReqlOpIndeterminateError(message)
-        if self.fiber is not None:
-            self._forwarder._pool.interrupt(self, message)
-        elif self._cursor is not None:
-            cursor, self._cursor = self._cursor, None
-            cursor.close()
-
-    def _adopt(self, token: int, body: bytes, context: QueryContext) -> _ServedQuery:
-        self._forwarder._serving[self._member, self._number] = self
-        return self
-
-    def _evaluate(self, query: _ServedQuery) -> Response | DeferredResponse:
-        forwarder, body, context = self._forwarder, self._body, self._context
-        if not context.needs_fiber:
-            return forwarder._local.start(body, context)
-        refused, chain = forwarder._refused[self._member], self.chain
-        place = None if forwarder._is_relay else forwarder._order.enter(context)
-        try:
-            if place is not None:
-                place.wait() if forwarder._is_ordered(body, place) else place.leave()
-            if chain is not None and not (
-                refused.admits(chain[0], self._number) and chain[1] == forwarder._raft_term()
-            ):
-                raise NotLeader("an earlier write was refused, or the leader has changed")
-            return forwarder._local.start(body, context)
-        except NotLeader:
-            if chain is not None:
-                refused.add(chain[0])
-            raise
-        finally:
-            if place is not None:
-                place.leave()
-
-    def _answered(self, query: _ServedQuery, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
-        # Pass NotLeader on, so that the sender retries, unless the write was waiting for the log and has let the next
-        # one of its chain begin.
-        if error is not None and isinstance(error.__cause__, NotLeader):
-            is_overtaken = self.chain is not None and self._context.noreply and self.write_count
-            self.finished(answer, error if is_overtaken else error.__cause__)
-        else:
-            self.finished(answer, error)
-
-    def _next_batch(self) -> Response:
-        assert self._cursor is not None
-        return self._cursor.next_batch()
-
-    def continue_stream(self) -> None:
-        if self._cursor is not None and self.fiber is None:
-            self._forwarder._pool.run(_ServedQuery._next_batch, self, _ServedQuery.finished)
-        elif self.fiber is None:
-            self.finished(None, None)  # killed meanwhile
-
-    def stop(self) -> None:
-        self._is_stopped = True
-        if self.fiber is not None:
-            self._forwarder._pool.interrupt(self, "The client stopped the query.")
-        else:
-            self._end()
-
-    def finished(self, answer: Response | None, error: BaseException | None) -> None:
-        """Sends the outcome of a run, unless the driver has stopped the query."""
-        if answer is not None and answer.cursor is not None:
-            self._cursor = answer.cursor
-        if self._is_stopped or error is not None or answer is None or answer.cursor is None:
-            self._end()
-        if self._is_stopped:
-            return
-        error = self._kill_error if self._kill_error is not None else error
-        if error is not None:
-            name, message, path = encode_error(error)
-            reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
-        else:
-            assert answer is not None
-            reads = (answer.rows_read, answer.index_used) if self.reports_reads else ()
-            answer = as_atom(answer)  # older members do not support the "array" kind
-            is_open = answer.cursor is not None
-            reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open, *reads)
-        order = self._forwarder.feed_order
-        if order is not None and (log_index := order.changed_index(self._member)) > self._changed_index:
-            reply = (AFTER, self._number, log_index, reply)
-        self._forwarder.answer(self._member, reply)
-
-    def abort_feed(self) -> None:
-        if isinstance(self._cursor, FeedCursor):
-            self._cursor.abort()
-
-    def _end(self) -> None:
-        serving, key = self._forwarder._serving, (self._member, self._number)
-        if serving.get(key) is self:  # a restarted member reuses its numbers
-            del serving[key]
-        cursor, self._cursor = self._cursor, None
-        if cursor is not None:
-            cursor.close()
-
-
-class _UnsentResponse:
-    """A response that is retried because the link is full or still connecting."""
-
-    def __init__(self, forwarder: Forwarder, member: int, number: int, payload: bytes) -> None:
-        self._forwarder = forwarder
-        self.member = member
-        self.number = number
-        self._payload = payload
-        self.fiber: Any = None
-
-    def send(self) -> None:
-        """Retries until the link accepts the response or breaks."""
-        forwarder = self._forwarder
-        while self in forwarder._unsent:
-            forwarder._pool.sleep(RETRY_INTERVAL_S)
-            if self in forwarder._unsent and forwarder._channel.send(self.member, self._payload):
-                return
-
-    def sent(self, _result: None, error: BaseException | None) -> None:
-        self._forwarder._unsent.discard(self)
-
-
-def served_query(item: object) -> RunningQuery | None:
-    """Describes a fiber's item if it is a query that another process has forwarded."""
-    return item.as_running_query() if isinstance(item, _ServedQuery) else None
-
-
-def is_served_id(query_id: str) -> bool:
-    """Whether an ID is that of a forwarded query where it runs. Its client's process lists it under a random one."""
-    return UUID(query_id).version == 5
-
-
-def encode_error(error: BaseException) -> tuple[str, str, list[Any] | None]:
-    """Returns the (class name, message, path) of an error."""
-    if isinstance(error, ReqlError):
-        return _public_class_name(error), error.message, None if error.path is None else list(error.path)
-    return type(error).__name__, str(error), None
-
-
-def _public_class_name(error: ReqlError) -> str:
-    """Returns the name of the nearest class that `model.errors` defines, which every member knows."""
-    names: list[str] = [kind.__name__ for kind in type(error).__mro__]
-    known = [name for name, kind in zip(names, type(error).__mro__, strict=True) if getattr(errors, name, None) is kind]
-    return known[0]
-
-
-def decode_error(name: str, message: str, path: list[Any] | None) -> Exception:
-    """Reconstructs the error raised on another server. NotLeader means that the query had no effect."""
-    if name == "NotLeader":
-        return NotLeader(message)
-    if name == "LinkLost":
-        return LinkLost(message)
-    kind = getattr(errors, name, None)
-    if isinstance(kind, type) and issubclass(kind, ReqlError):
-        return kind(message, None if path is None else tuple(path))
-    return ReqlInternalError(message)

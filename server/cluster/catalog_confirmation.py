@@ -7,7 +7,8 @@ from typing import Final
 
 from rewinddb.consensus.node import Node
 from rewinddb.proxy.fibers import DelayedCall, Timers
-from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, RETRY_INTERVAL_S
+from rewinddb.proxy.forward import LEADERLESS_AFTER_MS
+from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.proxy.logins import OnConfirmed
 
 MAX_WAIT_S: Final = LEADERLESS_AFTER_MS / 1000  # outlasts an election; drivers time out after 20 s

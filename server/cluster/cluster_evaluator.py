@@ -15,7 +15,7 @@ from rewinddb.consensus.core import Role
 from rewinddb.consensus.messages import UNLIMITED
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
-from rewinddb.proxy.forward import RETRY_INTERVAL_S
+from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member, root_has_trait
 from rewinddb.reql.context.noreply_order import Connection, connection_of
 from rewinddb.reql.context.responses import DeferredResponse, DoneCallback, Evaluator, QueryContext, Response

@@ -21,7 +21,8 @@ from rewinddb.consensus.node import Node
 from rewinddb.consensus.waiters import DelayHook
 from rewinddb.model.errors import NotLeader
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, RETRY_INTERVAL_S
+from rewinddb.proxy.forward import LEADERLESS_AFTER_MS
+from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
 from rewinddb.reql.feeds.shared_change import RowChange
 from rewinddb.server.cluster.links import ClusterLinks

@@ -14,7 +14,8 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlRuntimeError
-from rewinddb.proxy.forward import Forwarder, LinkLost
+from rewinddb.proxy.forward import Forwarder
+from rewinddb.proxy.forward_protocol import LinkLost
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.context.responses import SERVER_ADDRESS, DoneCallback, QueryContext, WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster

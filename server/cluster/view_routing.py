@@ -13,7 +13,8 @@ import msgspec
 
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
-from rewinddb.proxy.forward import Forwarder, LinkLost
+from rewinddb.proxy.forward import Forwarder
+from rewinddb.proxy.forward_protocol import LinkLost
 from rewinddb.proxy.query_analysis import accepts_outdated
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.cluster.remote_tables import RemoteTables

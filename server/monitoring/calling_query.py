@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from rewinddb.proxy.clients import Clients
-from rewinddb.proxy.forward import served_query
+from rewinddb.proxy.served_queries import served_query
 
 
 class CallingQuery(NamedTuple):

@@ -15,7 +15,7 @@ from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.pacing import paced
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.proxy.clients import RunningQuery
-from rewinddb.proxy.forward import is_served_id
+from rewinddb.proxy.served_queries import is_served_id
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import SERVER_ADDRESS
 from rewinddb.reql.syntax.ids import Term
@@ -51,7 +51,7 @@ class QueryJobRow(TypedDict):
 
 
 class QuerySource(Protocol):
-    """The required interface of `proxy.clients.Clients` and `proxy.forward.Forwarder`."""
+    """The required interface of `proxy.clients.Clients` and `proxy.served_queries.ServedQueries`."""
 
     def running(self, query_id: str = "") -> list[RunningQuery]: ...
     def kill(self, query_id: str) -> bool: ...

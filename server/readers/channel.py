@@ -50,7 +50,7 @@ class MessageKind(IntEnum):
     CONFIRM = 29  # number: a login waits for a current catalog
     SUSPECT = 35  # the name of a storage file that it could not read
     # both directions
-    QUERY = 40  # a message of proxy/forward.py
+    QUERY = 40  # a message of proxy/forward_protocol.py
     PART = 41  # a message of `scan_peer`
 
 
@@ -124,7 +124,7 @@ class ReaderChannel(asyncio.Protocol):
 
 
 class QueryChannel:
-    """The `MemberChannel` of `proxy/forward.py` between a server and one reader."""
+    """The `MemberChannel` of `proxy/forward_protocol.py` between a server and one reader."""
 
     max_bytes = (1 << 32) - 16
 

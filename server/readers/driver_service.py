@@ -198,7 +198,7 @@ class DriverService:
     def _check_logins(self, user: str | None) -> None:
         self.clients.users.check_logins(user)
         for forwarder in self._forwarders():
-            forwarder.check_logins()
+            forwarder.served.check_logins()
 
     def update_server_name(self) -> None:
         """Updates the server name reported to drivers."""

@@ -14,7 +14,7 @@ import msgspec
 
 from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.operating_system.os_calls import monotonic_seconds
-from rewinddb.proxy.forward import LinkLost
+from rewinddb.proxy.forward_protocol import LinkLost
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.profile import is_profile_requested

@@ -182,7 +182,7 @@ def test_stream_is_continued_to_its_end(pair: Pair) -> None:
     assert items == [[b"2"], [b"1"], [b"0"]]
     assert batch[0].kind == SEQUENCE
     assert batch[0].cursor is None
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
@@ -193,7 +193,7 @@ def test_closing_a_stream_closes_it_on_the_leader(pair: Pair) -> None:
     first[0].cursor.close()
     pair.deliver()
     assert stream.is_closed
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 @pytest.mark.parametrize(("body", "expected"), [(READ, ATOM), (WRITE, ReqlOpIndeterminateError)])
@@ -275,16 +275,16 @@ def test_forwarded_stream_is_listed_and_can_be_killed(pair: Pair) -> None:
     first = pair.start(READ)
     pair.deliver()
     pair.clock.advance(3)
-    (running,) = pair.servers[2].running()
+    (running,) = pair.servers[2].served.running()
     assert (running.user, running.address, running.duration_s, running.body) == ("jane", ("10.0.0.1", 5), 3, READ)
-    assert not pair.servers[2].kill("00000000-0000-4000-8000-000000000000")
-    assert pair.servers[2].kill(running.query_id)
+    assert not pair.servers[2].served.kill("00000000-0000-4000-8000-000000000000")
+    assert pair.servers[2].served.kill(running.query_id)
     assert stream.is_closed
     batch = pair.run(first[0].cursor.next_batch)
     pair.deliver()
     assert type(batch[0]) is ReqlOpIndeterminateError
     assert batch[0].message == "Query terminated by the `rethinkdb.jobs` table."
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 def test_running_forwarded_query_can_be_killed(pair: Pair) -> None:
@@ -295,11 +295,11 @@ def test_running_forwarded_query_can_be_killed(pair: Pair) -> None:
     pair.locals[2].answer = wait_long
     out = pair.start(READ)
     pair.deliver()
-    (running,) = pair.servers[2].running()
-    assert pair.servers[2].kill(running.query_id)
+    (running,) = pair.servers[2].served.running()
+    assert pair.servers[2].served.kill(running.query_id)
     pair.deliver()
     assert type(out[0]) is ReqlOpIndeterminateError
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 def test_unsent_response_is_retried(pair: Pair) -> None:
@@ -347,7 +347,7 @@ def test_forwarded_query_can_run_inline(pair: Pair) -> None:
     pair.deliver()
     assert (out[0].kind, out[0].items, out[0].cursor) == (ATOM, [b'"inline"'], None)
     assert leader.users == []
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 @pytest.mark.parametrize("is_inline", [True, False])
@@ -360,7 +360,7 @@ def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool)
     setattr(leader, "try_inline" if is_inline else "start", promise)
     out = pair.start(WRITE), pair.start(WRITE)
     pair.deliver()
-    assert len(pair.servers[2].running()) == 2
+    assert len(pair.servers[2].served.running()) == 2
     begun[0](None)
     begun[1](NotLeader("the lead was lost before it was proposed"))
     pair.deliver()
@@ -369,7 +369,7 @@ def test_promised_write_is_retried_after_not_leader(pair: Pair, is_inline: bool)
     pair.locals[1].is_leader, pair.leader = True, 1
     pair.clock.advance(0.1)
     assert out[1][0].items == [b"1"]
-    assert not pair.servers[2].running()
+    assert not pair.servers[2].served.running()
 
 
 def open_stream(pair: Pair, login: Login | None = None) -> tuple[Stream, Any]:
@@ -414,7 +414,7 @@ def test_leader_closes_a_stream_whose_stop_was_not_sent(pair: Pair) -> None:
     assert not stream.is_closed
     list_open_queries(pair)
     assert stream.is_closed
-    assert pair.servers[2].running() == []
+    assert pair.servers[2].served.running() == []
 
 
 def test_listing_keeps_open_streams_and_unsent_responses(pair: Pair) -> None:
@@ -452,10 +452,10 @@ def test_leader_runs_no_query_of_an_earlier_user_or_password(pair: Pair) -> None
 
 def test_leader_ends_the_streams_of_a_recreated_user(pair: Pair) -> None:
     stream, cursor = open_stream(pair, Login("jane", create_jane(pair).incarnation))
-    pair.servers[2].check_logins()
+    pair.servers[2].served.check_logins()
     assert not stream.is_closed
     create_jane(pair)
-    pair.servers[2].check_logins()
+    pair.servers[2].served.check_logins()
     out = pair.run(cursor.next_batch)
     pair.deliver()
     assert stream.is_closed

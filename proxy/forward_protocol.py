@@ -1,0 +1,104 @@
+"""The messages with which one process runs queries for another.
+
+Invariant: every request gets a response or an error. The two sides notice a broken link at different times, so either
+may have forgotten a query that the other still holds. The follower therefore lists its open queries periodically. The
+leader fails those that it does not know, and stops those that are not listed.
+
+Messages are MessagePack arrays; the follower assigns each query its `number`:
+
+    follower ─► leader   [START, number, user, host, port, flags, body, login, chain]     the last two are optional
+                         [MORE, number]              fetch the next batch of an open stream
+                         [STOP, number]              cancel the query
+                         [OPEN, 0, numbers]          all open queries; no query has number 0, so older leaders ignore it
+    leader ─► follower   [ANSWER, number, kind, items, notes, profile, is open, rows read, index]
+                         [ERROR, number, class, message, path]
+                         [AFTER, number, log index, one of these]   only to a member that has announced feeds
+
+`chain` is [number of its first query, Raft term]; see `connection_order`. Older leaders get one write at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, Protocol
+
+from rewinddb.model import errors
+from rewinddb.model.errors import (
+    NotLeader,
+    ReqlError,
+    ReqlInternalError,
+)
+from rewinddb.reql.context.responses import (
+    DoneCallback,
+)
+
+START, MORE, STOP, ANSWER, ERROR, OPEN, AFTER = range(7)
+RESPONSES: Final = (ANSWER, ERROR, AFTER)
+RETURNS_EMPTY: Final = 1
+NOREPLY: Final = 2
+REPORTS_READS: Final = 4  # requests the last two items of ANSWER, which older followers do not accept
+
+RETRY_INTERVAL_S: Final = 0.05
+
+
+class MemberChannel(Protocol):
+    """The links to other members, as used for queries. `max_bytes` is the maximum message size."""
+
+    max_bytes: int
+
+    def send(self, member: int, payload: bytes) -> bool:
+        """Sends to a member. Returns False if the link is full or down in either direction."""
+
+    def offer(self, member: int, payload: bytes) -> bool:
+        """Like `send`, but also returns False if the link is congested, which leaves room for other messages."""
+
+    def when_drained(self, member: int, call: Callable[[], None]) -> bool:
+        """Returns whether the link is congested. If so, calls `call` when that ends, unless the link breaks."""
+
+    def checks_chains(self, member: int) -> bool:
+        """Whether a member's version accepts a START with a chain."""
+
+    def checks_logins(self, member: int) -> bool:
+        """Whether a member's version accepts a START with a login."""
+
+
+class FeedOrder(Protocol):
+    """Orders forwarded writes and the feeds that followers serve (`server/cluster/follower_feeds`)."""
+
+    def changed_index(self, member: int) -> int:
+        """The last applied entry that has changed a table with feeds on that member."""
+
+    def is_delivered(self, log_index: int) -> bool:
+        """Whether this member's feeds have sent the changes up to an entry."""
+
+    def when_delivered(self, log_index: int, done: DoneCallback) -> None: ...
+
+
+class LinkLost(Exception):
+    """The link broke while a query was running on the other server."""
+
+
+def encode_error(error: BaseException) -> tuple[str, str, list[Any] | None]:
+    """Returns the (class name, message, path) of an error."""
+    if isinstance(error, ReqlError):
+        return _public_class_name(error), error.message, None if error.path is None else list(error.path)
+    return type(error).__name__, str(error), None
+
+
+def _public_class_name(error: ReqlError) -> str:
+    """Returns the name of the nearest class that `model.errors` defines, which every member knows."""
+    names: list[str] = [kind.__name__ for kind in type(error).__mro__]
+    known = [name for name, kind in zip(names, type(error).__mro__, strict=True) if getattr(errors, name, None) is kind]
+    return known[0]
+
+
+def decode_error(name: str, message: str, path: list[Any] | None) -> Exception:
+    """Reconstructs the error raised on another server. NotLeader means that the query had no effect."""
+    if name == "NotLeader":
+        return NotLeader(message)
+    if name == "LinkLost":
+        return LinkLost(message)
+    kind = getattr(errors, name, None)
+    if isinstance(kind, type) and issubclass(kind, ReqlError):
+        return kind(message, None if path is None else tuple(path))
+    return ReqlInternalError(message)
