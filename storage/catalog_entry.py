@@ -1,23 +1,27 @@
 """Prepares the engine write for an entry with many catalog effects, such as the last one of a large restore.
 
 Invariant: it works on a fork of the catalog, so it may take many time slices, during which nobody sees a change.
+
+`Machine` applies such an entry in three phases. It runs `CatalogEntry.steps` over many time slices. In a single slice,
+it then writes `changes` and updates its own catalog. Over further slices, it reports the effects to listeners.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.effect_types import RawEffect, SystemEffect
+from rewinddb.model.effect_types import DropIndex, RawEffect, SystemEffect
 from rewinddb.storage.catalog_documents import is_obsolete, save_changed, sindex_key, table_key
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, omitted_key, ready_key, sindex_prefix, table_prefix
 
 MIN_RUN_IDS: Final = 8  # fewer tables and indexes with adjacent IDs are deleted one by one
+# All key spaces that are ordered by the ID of a table or an index. Both kinds share one sequence of IDs.
 _KEYS_BY_ID: Final[tuple[Callable[[int], bytes], ...]] = (
     table_prefix, sindex_prefix, count_key, ready_key, omitted_key, table_key, lambda table_id: sindex_key(table_id, 0),
 )  # fmt: skip
@@ -67,52 +71,61 @@ class CatalogEntry:
         self.effects: list[RawEffect] = []
         self.unreported: deque[Effect] = deque()
         self.retired: list[object] = []
-        self.steps = _prepare(self, effects, before)
+        self.steps = self._prepare(effects, before)
 
-
-def _prepare(entry: CatalogEntry, effects: Sequence[RawEffect], before: Callable[[Effect], object]) -> Iterator[None]:
-    catalog, changes = entry.catalog, entry.changes
-    dropped: list[Table] = []
-    collections: set[str] = set()
-    for effect in effects:
-        yield
-        before(effect)
-        if is_obsolete(catalog, effect):
-            continue
-        dropped += dropped_tables(catalog, effect)
-        if effect[0] == Kind.DROP_INDEX:
-            delete_index(changes, effect[1], effect[2])
-        catalog.apply(effect)
-        save_changed(changes, catalog, effect)
-        entry.effects.append(effect)
-        if SystemEffect.includes(effect) and effect[1] not in collections:
-            collections.add(effect[1])
-            entry.unreported.appendleft(effect)
-        else:
-            entry.unreported.append(effect)
-    if dropped:
-        yield from _delete_tables(changes, dropped, catalog)
-
-
-def _delete_tables(changes: WriteSet, tables: Sequence[Table], remaining: Catalog) -> Iterator[None]:
-    """Deletes runs of IDs as ranges. Thousands of range tombstones would slow down this write and later reads."""
-    table_ids = {table.table_id for table in tables}
-    dead = table_ids | {index.index_id for table in tables for index in table.indexes.values()}
-    covered: set[int] = set()
-    for is_dead, group in groupby(sorted(dead.union(remaining.tables, remaining.index_tables)), dead.__contains__):
-        if is_dead and len(run := list(group)) >= MIN_RUN_IDS:
-            changes.ranges += [(key_of(run[0]), key_of(run[-1] + 1)) for key_of in _KEYS_BY_ID]
-            covered.update(run)
-        yield
-    for table in tables:
-        yield
-        table_id = table.table_id
-        for index in table.indexes.values():
-            if table_id in covered and index.index_id in covered:
-                changes.rows.pop(sindex_key(table_id, index.index_id), None)  # in case this entry has written it
+    def _prepare(self, effects: Sequence[RawEffect], before: Callable[[Effect], object]) -> Iterator[None]:
+        """Yields wherever the time slice may end, as do the methods below."""
+        catalog = self.catalog
+        dropped: list[Table] = []
+        changed_collections: set[str] = set()
+        for effect in effects:
+            yield
+            before(effect)
+            if is_obsolete(catalog, effect):
+                continue
+            dropped += dropped_tables(catalog, effect)
+            if index := DropIndex.of(effect):
+                delete_index(self.changes, index.table_id, index.index_id)
+            catalog.apply(effect)
+            save_changed(self.changes, catalog, effect)
+            self.effects.append(effect)
+            if (document := SystemEffect.of(effect)) and document.collection not in changed_collections:
+                changed_collections.add(document.collection)
+                self.unreported.appendleft(effect)
             else:
-                delete_index(changes, table_id, index.index_id)
-        if table_id in covered:
-            changes.rows.pop(table_key(table_id), None)
-        else:
-            delete_table(changes, table_id)
+                self.unreported.append(effect)
+        if dropped:
+            deleted_ids = yield from self._delete_runs(dropped)
+            yield from self._delete_rest(dropped, deleted_ids)
+
+    def _delete_runs(self, tables: Sequence[Table]) -> Generator[None, None, set[int]]:
+        """Deletes each run of dropped IDs that no remaining ID interrupts, and returns the IDs in these runs.
+
+        A run takes one range per key space. A range tombstone for each table would slow down this write and all reads.
+        """
+        dropped_ids = {table.table_id for table in tables}
+        dropped_ids |= {index.index_id for table in tables for index in table.indexes.values()}
+        all_ids = sorted(dropped_ids.union(self.catalog.tables, self.catalog.index_tables))
+        deleted_ids: set[int] = set()
+        for is_dropped, group in groupby(all_ids, dropped_ids.__contains__):
+            if is_dropped and len(run := list(group)) >= MIN_RUN_IDS:
+                self.changes.ranges += [(key_of(run[0]), key_of(run[-1] + 1)) for key_of in _KEYS_BY_ID]
+                deleted_ids.update(run)
+            yield
+        return deleted_ids
+
+    def _delete_rest(self, tables: Sequence[Table], deleted_ids: set[int]) -> Iterator[None]:
+        """Deletes what lies outside the runs. Within them, withdraws the definitions that this entry has staged."""
+        changes = self.changes
+        for table in tables:
+            yield
+            table_id = table.table_id
+            for index in table.indexes.values():
+                if table_id in deleted_ids and index.index_id in deleted_ids:  # its definition's key has both
+                    changes.rows.pop(sindex_key(table_id, index.index_id), None)
+                else:
+                    delete_index(changes, table_id, index.index_id)
+            if table_id in deleted_ids:
+                changes.rows.pop(table_key(table_id), None)
+            else:
+                delete_table(changes, table_id)

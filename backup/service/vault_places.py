@@ -22,20 +22,25 @@ from rewinddb.server.jobs.documents import Timestamp
 def place_effects(
     opened: VaultDocument, label: Label | None, lacks_predecessor: bool, now_ms: int, catalog: Catalog
 ) -> Iterator[Effect]:
-    """Yields the effects that record what the archiver has found. `label` is that of the cluster's own location.
-
-    If the real volume is mounted late, it hides the backups that were written onto the mount point. Those are marked as
-    expired, and a new backup is queued.
-    """
+    """Yields the effects that record what the archiver has found. `label` is that of the cluster's own location."""
     vault = VAULTS.get(catalog, opened.id)
     if vault is None or vault.url != opened.url or vault.expected is UNSET:
         return
-    expected = replace(vault.expected, is_absent=True) if lacks_predecessor else UNSET
-    updated = replace(vault, claimed=True, label=label or vault.label, expected=expected)
-    if vault.expected.is_absent and not lacks_predecessor and label != vault.label:
-        updated = replace(updated, added=Timestamp.at(now_ms))
-        yield from change_images(vault.name, lambda _, image: replace(image, expired=True), catalog)
-        job = new_backup([vault.name], now_ms, ARCHIVER_USER)
-        yield BACKUPS.put(catalog, job.id, job)
+    updated = replace(vault, claimed=True, label=label or vault.label)
+    if lacks_predecessor:  # perhaps an empty mount point: keep looking
+        updated = replace(updated, expected=replace(vault.expected, is_absent=True))
+    else:
+        updated = replace(updated, expected=UNSET)
+        was_mounted_late = vault.expected.is_absent and label != vault.label
+        if was_mounted_late:
+            updated = replace(updated, added=Timestamp.at(now_ms))
+            yield from _replace_hidden_backups(vault, now_ms, catalog)
     if updated != vault:
         yield VAULTS.put(catalog, vault.id, updated)
+
+
+def _replace_hidden_backups(vault: VaultDocument, now_ms: int, catalog: Catalog) -> Iterator[Effect]:
+    """The volume hides the backups that were written onto its mount point. Expires them, and queues a new one."""
+    yield from change_images(vault.name, lambda _, image: replace(image, expired=True), catalog)
+    job = new_backup([vault.name], now_ms, ARCHIVER_USER)
+    yield BACKUPS.put(catalog, job.id, job)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import numpy
 
@@ -123,6 +123,26 @@ def _by_sine(factor: Numbers, terms: Numbers) -> Numbers:
     return factor * older - newer + first
 
 
+class _Unsolved(NamedTuple):
+    """The pairs that Newton's method still works on. The last axis of each array runs over these pairs."""
+
+    numbers: Numbers  # their positions among all points
+    sbet: Numbers  # this and the next two have a row for each end of the geodesic
+    cbet: Numbers
+    dn: Numbers
+    rest: Numbers  # cbet2 squared, minus cbet1 squared
+    lam12: Numbers
+    salp1: Numbers  # with calp1, the current guess of the initial azimuth
+    calp1: Numbers
+    was_near: Numbers  # whether the last guess almost met the tolerance, which is then wider
+
+    def where(self, mask: Numbers) -> _Unsolved:
+        if mask.all():
+            return self
+        kept = np.flatnonzero(mask)
+        return _Unsolved(*[values.take(kept, axis=-1) for values in self])
+
+
 class _Pairs:
     """Pairs of points in the canonical order of `karney`, which also explains the names."""
 
@@ -137,8 +157,8 @@ class _Pairs:
         lon12, size1, size2 = np.abs(angles)
         is_usual = (size1 < 90) & (size2 < 90) & (lon12 > 0) & (lon12 < 180) & (longitude >= -180) & (longitude < 180)
         is_usual &= -180 <= other[0] < 180
-        is_first = size1 >= size2
-        latitudes = np.where(is_first, angles[1:], angles[:0:-1])
+        latitudes = angles[1:]  # the first end is to be the one further from the equator, and in the south
+        latitudes = np.where(size1 >= size2, latitudes, latitudes[::-1])
         latitudes *= np.where(latitudes[0] >= 0, -1.0, 1.0)
         sbet, cbet = self._beta(latitudes)
         (sbet1, sbet2), (cbet1, cbet2) = sbet, cbet
@@ -146,11 +166,9 @@ class _Pairs:
         lam12 = lon12 * DEGREE
         salp1, calp1, has_start = self._start(sbet1, cbet1, sbet2, cbet2, lam12)
         is_usual &= has_start & (sbet1 != 0) & (cbet1 != cbet2) & (np.abs(sbet2) != -sbet1)
-        self.numbers = np.flatnonzero(is_usual)
-        pairs = np.zeros((11, len(lon12)))
-        pairs[0:2], pairs[2:4], pairs[4:6] = sbet, cbet, np.sqrt(1 + self.ep2 * (sbet * sbet))
-        pairs[6], pairs[7], pairs[8], pairs[9] = rest, lam12, salp1, calp1
-        self.pairs = pairs if len(self.numbers) == len(lon12) else pairs[:, self.numbers]
+        dn = np.sqrt(1 + self.ep2 * (sbet * sbet))
+        numbers, was_near = np.arange(len(lon12)), np.zeros(len(lon12), dtype=bool)
+        self.unsolved = _Unsolved(numbers, sbet, cbet, dn, rest, lam12, salp1, calp1, was_near).where(is_usual)
 
     def _beta(self, latitude: Numbers) -> Pair:
         phi = latitude * DEGREE
@@ -176,36 +194,33 @@ class _Pairs:
 
     def solve(self) -> Any:
         """Runs Newton's method on the initial azimuths, and yields (pair indexes, distances) as pairs converge."""
+        pairs = self.unsolved
         for _ in range(MAX_NEWTON_STEPS):
-            if not len(self.numbers):
+            if not len(pairs.numbers):
                 return
-            lam12, salp1, calp1, near = self.pairs[7:]
-            found, distance, slope = self._guess()
-            error = found - lam12
+            found, distance, slope = self._guess(pairs)
+            error = found - pairs.lam12
             size = np.abs(error)
-            is_converged = ~(size >= (near * 6 + 2) * EPSILON)
+            is_converged = ~(size >= np.where(pairs.was_near, 8, 2) * EPSILON)
             if is_converged.any():
                 arrived = is_converged & (slope != 0)
-                yield self.numbers[arrived], 0 + distance[arrived] * self.earth.b
+                yield pairs.numbers[arrived], 0 + distance[arrived] * self.earth.b
                 if is_converged.all():
                     return
             change = -error / slope
-            change[~np.isfinite(change)] = 4.0
+            change[~np.isfinite(change)] = 4.0  # more than pi, which leaves the pair to the scalar code
             s, c = _sin(change), _cos(change)
-            fresh = salp1 * c + calp1 * s
-            self.pairs[8:10] = _unit(fresh, calp1 * c - salp1 * s)
-            self.pairs[10] = size <= 16 * EPSILON
-            is_active = ~is_converged & (slope > 0) & (fresh > 0) & (np.abs(change) < math.pi)
-            if not is_active.all():
-                self.numbers, self.pairs = self.numbers[is_active], self.pairs[:, is_active]
+            salp1, calp1 = pairs.salp1 * c + pairs.calp1 * s, pairs.calp1 * c - pairs.salp1 * s
+            is_active = ~is_converged & (slope > 0) & (salp1 > 0) & (np.abs(change) < math.pi)
+            salp1, calp1 = _unit(salp1, calp1)
+            pairs = pairs._replace(salp1=salp1, calp1=calp1, was_near=size <= 16 * EPSILON).where(is_active)
 
-    def _guess(self) -> tuple[Numbers, Numbers, Numbers]:
+    def _guess(self, pairs: _Unsolved) -> tuple[Numbers, Numbers, Numbers]:
         """Returns each geodesic's longitude at the second latitude, its length, and d(longitude)/d(azimuth)."""
-        rest, _, salp1, calp1, _ = self.pairs[6:]
-        sbet, cbet, dn = self.pairs[0:2], self.pairs[2:4], self.pairs[4:6]
+        sbet, cbet, dn, salp1, calp1 = pairs.sbet, pairs.cbet, pairs.dn, pairs.salp1, pairs.calp1
         salp0, calp0 = salp1 * cbet[0], _length(calp1, salp1 * sbet[0])
         slope1 = calp1 * cbet[0]
-        calp2 = np.sqrt(slope1 * slope1 + rest) / cbet[1]
+        calp2 = np.sqrt(slope1 * slope1 + pairs.rest) / cbet[1]
         somg, comg = salp0 * sbet, np.array([slope1, calp2 * cbet[1]])
         ssig, csig = _unit(sbet, comg)
         cs, sc, ss = csig[0] * ssig[1], ssig[0] * csig[1], ssig[0] * ssig[1]

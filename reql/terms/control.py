@@ -1,4 +1,11 @@
-"""Control flow terms: functions, variables, branches, defaults and errors, and the datum constructors."""
+"""Control flow terms: functions, variables, branches, defaults and errors, and the datum constructors.
+
+Most are `special`: they compile their own arguments, so that they can evaluate only some of them.
+
+`branch`, `and`, `or` and `default` return the value of one argument. If that value has the wrong type for its user,
+RethinkDB's backtrace points at the argument. So each run stores the argument's node in `env.slots[producer_slot]`,
+where `Node.producer` finds it. The node itself cannot store it, since concurrent queries share their compiled form.
+"""
 
 from __future__ import annotations
 
@@ -77,9 +84,8 @@ def make_obj(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 @special(Term.MAKE_ARRAY, "make_array", "0..*", traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_OF_ALL)
 def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     arguments, optargs = compiler.split(raw, path)
-    for name in optargs:
-        raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
-    nodes = [compiler.child(argument, (*path, at), Term.MAKE_ARRAY, at == 0) for at, argument in enumerate(arguments)]
+    _refuse_optargs(optargs, path)
+    nodes = [compiler.child(one, (*path, at), Term.MAKE_ARRAY, first=at == 0) for at, one in enumerate(arguments)]
     between_passes = compiler.yield_between_passes(nodes)
     determinism = combined_determinism(nodes)
     between_passes()
@@ -87,10 +93,10 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     if len(nodes) <= 100_000 and all(node.constant is not MISSING for node in nodes):
         constant = [node.constant for node in nodes]
         # With a custom array limit, each nested array has to be checked at run time.
-        within = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
+        nested = [node for node in nodes if node.constant.__class__ in (list, dict)] if has_limit else []
 
         def run_constant(env: Env) -> Any:
-            for node in within:
+            for node in nested:
                 node.run(env)
             convert_at_path(check_array_size, env, len(constant), path)
             return constant
@@ -123,7 +129,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 @special(Term.ARGS, "args", "1", traits=RETURNS_NON_DATUM)
 def args(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Evaluates to an array, which the enclosing term splices into its arguments (terms/arr.cc)."""
-    nodes = _lazy_nodes(compiler, raw, path, Term.ARGS)
+    nodes = _compile_arguments(compiler, raw, path, Term.ARGS)
 
     def run(env: Env) -> Any:
         (node,) = spread_args(env, nodes, path, Term.ARGS)
@@ -231,7 +237,9 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     if not arguments:
         raise ReqlCompileError(f"Expected {spec.arity()} but found 0.", path)
     nodes = [
-        compiler.child(argument, (*path, at), Term.FUNCALL, at == 0, False if is_func(argument) else None)
+        compiler.child(
+            argument, (*path, at), Term.FUNCALL, first=at == 0, literal_ok=False if is_func(argument) else None
+        )
         for at, argument in enumerate(arguments)
     ]
     determinism = combined_determinism(nodes)
@@ -251,13 +259,12 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             value = evaluate(env)
             if spread:
                 values += convert_value(as_array, env, value, node, path)
-            elif position == 0 and value.__class__ not in DATUM_TYPES:
-                grouped = grouped_value(env, value)
-                values.append(grouped if grouped is not None else convert_value(as_datum, env, value, node, path))
+            elif value.__class__ in DATUM_TYPES:
+                values.append(value)
+            elif position == 0 and (grouped := grouped_value(env, value)) is not None:
+                values.append(grouped)
             else:
-                values.append(
-                    value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path)
-                )
+                values.append(convert_value(as_datum, env, value, node, path))
         if runs_target_last:
             function = convert_value(as_func_or_constant, env, target.run(env), target, path)
         if values and isinstance(values[0], Value):
@@ -285,12 +292,16 @@ def _at_least_one(values: list[Any], path: Path) -> list[Any]:
     return values
 
 
-def _lazy_nodes(compiler: Compiler, raw: list[Any], path: Path, id: Term) -> list[Node]:
-    arguments, optargs = compiler.split(raw, path)
-    spec = TERMS[id]
+def _refuse_optargs(optargs: dict[str, Any], path: Path) -> None:
     for name in optargs:
         raise ReqlCompileError(f"Unrecognized optional argument `{name}`.", (*path, name))
-    nodes = [compiler.child(argument, (*path, at), id, at == 0) for at, argument in enumerate(arguments)]
+
+
+def _compile_arguments(compiler: Compiler, raw: list[Any], path: Path, id: Term) -> list[Node]:
+    arguments, optargs = compiler.split(raw, path)
+    spec = TERMS[id]
+    _refuse_optargs(optargs, path)
+    nodes = [compiler.child(argument, (*path, at), id, first=at == 0) for at, argument in enumerate(arguments)]
     if not any(node.term == Term.ARGS for node in nodes) and not spec.takes_count(len(nodes)):
         raise ReqlCompileError(f"Expected {spec.arity()} but found {len(nodes)}.", path)
     return nodes
@@ -315,8 +326,8 @@ def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]
 
 @special(Term.BRANCH, "branch", "3..*", traits=INLINABLE | SIZE_OF_ALL, lifts=ALL)
 def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-    nodes = _lazy_nodes(compiler, raw, path, Term.BRANCH)
-    taken_slot = compiler.new_slot()
+    nodes = _compile_arguments(compiler, raw, path, Term.BRANCH)
+    producer_slot = compiler.new_slot()
 
     def run(env: Env) -> Any:
         choices = spread_args(env, nodes, path, Term.BRANCH)
@@ -326,7 +337,7 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
         if grouped is not None:
             out = over_groups(env, grouped, lambda group_value: choose(env, choices, group_value))
-            env.slots[taken_slot] = None
+            env.slots[producer_slot] = None
             return out
         return choose(env, choices, first)
 
@@ -341,19 +352,21 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
     def run_choice(env: Env, choice: Node) -> Any:
         value = choice.run(env)
-        env.slots[taken_slot] = choice
+        env.slots[producer_slot] = choice
         return value
 
     compiled = Node(run, Term.BRANCH, path, raw, combined_determinism(nodes), arguments=nodes)
-    compiled.producer = lambda env: env.slots[taken_slot]
+    compiled.producer = lambda env: env.slots[producer_slot]
     return compiled
 
 
 def _logic(id: Term, name: str, stops_at: bool) -> None:
+    """Defines a term that returns its first argument whose truth is `stops_at`, or else its last."""
+
     @special(id, name, "0..*", traits=NEVER_FAILS | INLINABLE | SIZE_OF_ALL)
     def compile(compiler: Compiler, raw: list[Any], path: Path) -> Node:
-        nodes = _lazy_nodes(compiler, raw, path, id)
-        taken_slot = compiler.new_slot()
+        nodes = _compile_arguments(compiler, raw, path, id)
+        producer_slot = compiler.new_slot()
 
         def run(env: Env) -> Any:
             choices = spread_args(env, nodes, path, id)
@@ -363,7 +376,7 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
             grouped = None if first.__class__ in DATUM_TYPES else grouped_value(env, first)
             if grouped is not None:
                 out = over_groups(env, grouped, lambda group_value: decide(env, choices, group_value))
-                env.slots[taken_slot] = None
+                env.slots[producer_slot] = None
                 return out
             return decide(env, choices, first)
 
@@ -374,12 +387,12 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
                     value = node.run(env)
                 truth = value if value.__class__ is bool else convert_value(as_bool, env, value, node, path)
                 if truth is stops_at or at == last:
-                    env.slots[taken_slot] = node
+                    env.slots[producer_slot] = node
                     return value
             return value
 
         compiled = Node(run, id, path, raw, combined_determinism(nodes), arguments=nodes)
-        compiled.producer = lambda env: env.slots[taken_slot]
+        compiled.producer = lambda env: env.slots[producer_slot]
         return compiled
 
 
@@ -396,12 +409,12 @@ _logic(Term.OR, "or", stops_at=True)
 )
 def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Returns the first argument unless it is null or missing (terms/error.cc). A function receives the message."""
-    nodes = _lazy_nodes(compiler, raw, path, Term.DEFAULT)
-    taken_slot = compiler.new_slot()
+    nodes = _compile_arguments(compiler, raw, path, Term.DEFAULT)
+    producer_slot = compiler.new_slot()
 
     def run(env: Env) -> Any:
         first, second = spread_args(env, nodes, path, Term.DEFAULT)
-        env.slots[taken_slot] = first
+        env.slots[producer_slot] = first
         missing_error: ReqlError | None = None
         value: Any = None
         try:
@@ -416,9 +429,9 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             missing_error = error
         try:
             fallback = second.run(env)
-            env.slots[taken_slot] = second
+            env.slots[producer_slot] = second
             if isinstance(fallback, Func):
-                env.slots[taken_slot] = _called(env, second)
+                env.slots[producer_slot] = _called(env, second)
                 return fallback.call(None if missing_error is None else missing_error.message)
             return fallback
         except ReqlEmptyUserError:
@@ -427,7 +440,7 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return value
 
     compiled = Node(run, Term.DEFAULT, path, raw, combined_determinism(nodes), arguments=nodes)
-    compiled.producer = lambda env: env.slots[taken_slot]
+    compiled.producer = lambda env: env.slots[producer_slot]
     return compiled
 
 
@@ -442,7 +455,7 @@ def error_term(env: Env, message: str | None = None) -> Any:
 def literal_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """Marks a value that replaces instead of merging; legal only inside what merge and update take."""
     legal = compiler.literal_ok
-    nodes = _lazy_nodes(compiler, raw, path, Term.LITERAL)
+    nodes = _compile_arguments(compiler, raw, path, Term.LITERAL)
 
     def run(env: Env) -> Any:
         if not legal:

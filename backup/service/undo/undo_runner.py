@@ -126,7 +126,7 @@ class UndoRunner:
     async def _from_source(
         self, job: Job[UndoJob], scratch: Path, source: HistorySource, conflicts: ConflictFile | None
     ) -> None:
-        """Makes one attempt with one source."""
+        """Makes one attempt: a worker finds the writes in one source, and their rows are reverted as they arrive."""
         ports, row = self._ports, job.row
 
         def on_progress(progress: Progress) -> None:
@@ -153,20 +153,9 @@ class UndoRunner:
 
             check()
             _check_filter(row, found, request.successors, ports.data.catalog)
-            warnings = list(map(_unattributed_warning, found.unattributed))
-            warnings += map(_divided_warning, found.divided)
-            warnings += [] if row.tables else _database_warnings(found.tables.values())
-            if unknown := _count_unknown_origin(row, found, ports.data.catalog):
-                warnings.append(_unknown_origin_warning(unknown))
-            job.row = replace(job.row, unknown_origin=unknown or UNSET)
-            if found.is_widened:
-                warnings.append(WIDENED_WARNING)
-            expired = _expired_tables(row, found)
-            warnings += _expiry_warnings(row, found, ports.data.catalog, expired)
-            warnings += unselected_warnings(found, ports.data.catalog)
-            job.row = replace(job.row, writes_before=found.before, writes_after=found.after)
-            job.row = replace(job.row, taken_back=found.queries, more_queries=found.more_queries, warnings=warnings)
+            job.row = _with_findings(job.row, found, ports.data.catalog)
             if found.changes:
+                expired = _expired_tables(row, found)
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
                     undo = _undo_class(row, found, ports.data)(
                         ports.data,
@@ -205,16 +194,6 @@ def _expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
     return [found.tables[table_id] for table_id in found.expired_tables] if may_pause else []
 
 
-def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, expired: list[WrittenTable]) -> Iterator[str]:
-    paused = {table.table_id for table in current_tables(catalog, expired)}
-    for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
-        definition, name = TableDefinition.of(table), catalog.name_of(table)
-        if table.table_id in paused and definition.expiry_index is not None:
-            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {resume_hint(name)}"
-        elif definition.is_expiring:
-            yield expiring_notice(name)
-
-
 def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int], catalog: Catalog) -> None:
     """Raises BadSetting if the filter's `user`, `tables` or `keys` look mistyped or ambiguous."""
     tables = found.tables
@@ -237,6 +216,43 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
+
+
+def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> UndoJob:
+    """Returns the job's document with the queries that the worker has found, and with all warnings about them."""
+    unknown = _count_unknown_origin(row, found, catalog)
+    return replace(
+        row,
+        taken_back=found.queries,
+        more_queries=found.more_queries,
+        writes_before=found.before,
+        writes_after=found.after,
+        unknown_origin=unknown or UNSET,
+        warnings=list(_warnings(row, found, catalog, unknown)),
+    )
+
+
+def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, unknown_origin: int) -> Iterator[str]:
+    yield from map(_unattributed_warning, found.unattributed)
+    yield from map(_divided_warning, found.divided)
+    if not row.tables:
+        yield from _database_warnings(found.tables.values())
+    if unknown_origin:
+        yield _unknown_origin_warning(unknown_origin)
+    if found.is_widened:
+        yield WIDENED_WARNING
+    yield from _expiry_warnings(row, found, catalog)
+    yield from unselected_warnings(found, catalog)
+
+
+def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[str]:
+    paused = {table.table_id for table in current_tables(catalog, _expired_tables(row, found))}
+    for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
+        definition, name = TableDefinition.of(table), catalog.name_of(table)
+        if table.table_id in paused and definition.expiry_index is not None:
+            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {resume_hint(name)}"
+        elif definition.is_expiring:
+            yield expiring_notice(name)
 
 
 def _count_unknown_origin(row: UndoJob, found: TargetsFound, catalog: Catalog) -> int:

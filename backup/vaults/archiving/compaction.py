@@ -7,9 +7,9 @@ segment is damaged; afterwards, on the merged segment if their listing is old (`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, Run, due_merges, find_runs, is_large
 from rewinddb.backup.vaults.archiving.filter_writer import FilterWriter
@@ -53,10 +53,8 @@ class Compactor:
         self._filters = filters
         self._cluster_id = cluster_id
         self._seconds = seconds
-        self._merged: dict[str, tuple[str, set[SliceName]]] = {}  # by this process: name -> its hash and its parts
-        self._covered_s: dict[SliceName, float] = {}  # part -> when it was first seen to be covered
-        self._kept: set[SliceName] = set()  # parts whose entries differ from the merged segment's
-        self._full: set[SliceName] = set()  # small in the vault, but too large in memory to be merged again
+        self._parts = _CoveredParts(listing, guard, seconds, merge_again=self._merge)
+        self._oversized: set[SliceName] = set()  # small in the vault, but too large in memory to be merged again
         self._rejected: set[str] = set()  # names of merges that must not be made
 
     def compact(self, last_index: float, should_yield: Callable[[], bool]) -> SliceName | None:
@@ -66,11 +64,11 @@ class Compactor:
         def should_stop() -> bool:
             return self._listing.is_invalid or self._seconds() >= until_s or should_yield()
 
-        self._remove_parts(should_stop)
-        full_bytes = float("inf")  # once one is found, others of its size are not fetched just to find the same
+        self._parts.remove_due(self._usable(), should_stop)
+        oversized_bytes = float("inf")  # once one is found, others of about its size are not even fetched
 
         def is_final(segment: SliceName) -> bool:
-            return is_large(segment) or segment in self._full or segment.stored_bytes >= full_bytes
+            return is_large(segment) or segment in self._oversized or segment.stored_bytes >= oversized_bytes
 
         while True:
             settled = self._listing.settled_index
@@ -86,8 +84,8 @@ class Compactor:
                     return merged
                 if (result := self._merge(group)) is not None:
                     merged = result
-                elif sizes := [one.stored_bytes for one in group if one in self._full]:
-                    full_bytes = min(sizes) / 2
+                elif sizes := [one.stored_bytes for one in group if one in self._oversized]:
+                    oversized_bytes = min(sizes) / 2
                     break
 
     def _usable(self) -> list[SliceName]:
@@ -97,12 +95,12 @@ class Compactor:
 
     def _settle(self, runs: list[Run], newest: list[SliceName]) -> None:
         """Records that only the parts that await deletion, their runs and the last run may need more work."""
-        waiting = [run for run in runs if not self._kept.issuperset(chain(*run.parts.values()))]
+        waiting = [run for run in runs if self._parts.may_remove(chain(*run.parts.values()))]
         growing = [run for run in runs[-1:] if not run.is_closed]
-        unsettled = [*(run.segments[0] for run in waiting + growing), *self._covered_s, *newest]
+        unsettled = [*(run.segments[0] for run in waiting + growing), *self._parts.waiting, *newest]
         index = min((one.first_index for one in unsettled), default=self._listing.settled_index)
         self._listing.settled_index = index
-        self._full = {one for one in self._full if one.last_index >= index}
+        self._oversized = {one for one in self._oversized if one.last_index >= index}
 
     # -- merging
 
@@ -119,7 +117,7 @@ class Compactor:
                 return None
             part_size = sum(len(data) + ENTRY_BYTES for _, _, _, data in part.entries)
             if part_size > MAX_CONTENT_BYTES // 2:
-                self._full.add(segment)
+                self._oversized.add(segment)
                 return None
             if size + part_size > MAX_CONTENT_BYTES:
                 break
@@ -135,7 +133,7 @@ class Compactor:
             return None
         merged = self._store(group[: len(parts)], [entry for part in parts for entry in part.entries])
         if size > MAX_CONTENT_BYTES // 2:
-            self._full.add(merged)
+            self._oversized.add(merged)
         return merged
 
     def _store(self, group: Sequence[SliceName], entries: list[StoredEntry]) -> SliceName:
@@ -146,28 +144,62 @@ class Compactor:
         if self._listing.has(merged):
             self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen
         try:
-            vault.put_stored(merged.name, sealed.stored, sync_directory=True, is_new=True)
+            vault.put_stored(merged.name, sealed.stored, is_new=True)
         except (VaultUnavailable, UnfitArchive) as error:
             self._listing.invalidate()  # it may exist now, or someone else has written it
             raise VaultUnavailable(f"Could not store a merged segment. {error}") from error
-        self._merged[merged.name] = (sealed.sha256, set(group))
-        self._covered_s |= dict.fromkeys(group, self._seconds())
+        self._parts.on_merged(merged, sealed.sha256, group)
         merged = self._listing.add(merged, sealed.stored, is_final=len(sealed.stored) >= LARGE_BYTES)
         self._filters.write(merged, content)
         return merged
 
-    # -- deleting
 
-    def _remove_parts(self, should_stop: Callable[[], bool]) -> None:
-        """Deletes the segments that a merged one has covered for REMOVAL_DELAY_S."""
+class _OwnMerge(NamedTuple):
+    """What this process has stored. While the vault returns the same bytes, these parts need no comparison."""
+
+    sha256: str
+    parts: frozenset[SliceName]
+
+
+class _CoveredParts:
+    """Deletes the segments that a merged one covers. `merge_again` replaces a damaged cover from its parts.
+
+    A part waits for REMOVAL_DELAY_S. It is then deleted if its cover holds its entries, and kept if they differ.
+    """
+
+    def __init__(
+        self,
+        listing: SegmentListing,
+        guard: WriteGuard,
+        seconds: MonotonicClock,
+        merge_again: Callable[[Sequence[SliceName]], object],
+    ) -> None:
+        self._listing = listing
+        self._guard = guard
+        self._seconds = seconds
+        self._merge_again = merge_again
+        self.waiting: dict[SliceName, float] = {}  # with the time at which each was first seen to be covered
+        self._kept: set[SliceName] = set()
+        self._own: dict[str, _OwnMerge] = {}  # by the name of the cover
+
+    def on_merged(self, cover: SliceName, sha256: str, parts: Sequence[SliceName]) -> None:
+        self._own[cover.name] = _OwnMerge(sha256, frozenset(parts))
+        self.waiting |= dict.fromkeys(parts, self._seconds())
+
+    def may_remove(self, parts: Iterable[SliceName]) -> bool:
+        """Whether any of these parts may still be deleted."""
+        return not self._kept.issuperset(parts)
+
+    def remove_due(self, segments: list[SliceName], should_stop: Callable[[], bool]) -> None:
+        """Forgets what is no longer among the vault's `segments`, and deletes the parts that have waited."""
         now_s = self._seconds()
-        groups = [(cover, parts) for cover, parts in group_by_cover(self._usable()) if parts]
+        groups = [(cover, parts) for cover, parts in group_by_cover(segments) if parts]
         covered = [part for _, parts in groups for part in parts]
         self._kept.intersection_update(covered)
-        self._covered_s = {part: self._covered_s.get(part, now_s) for part in covered if part not in self._kept}
-        self._merged = {cover.name: self._merged[cover.name] for cover, _ in groups if cover.name in self._merged}
+        self.waiting = {part: self.waiting.get(part, now_s) for part in covered if part not in self._kept}
+        self._own = {cover.name: self._own[cover.name] for cover, _ in groups if cover.name in self._own}
         for cover, parts in groups:
-            due = [part for part in parts if now_s - self._covered_s.get(part, now_s) >= REMOVAL_DELAY_S]
+            due = [part for part in parts if now_s - self.waiting.get(part, now_s) >= REMOVAL_DELAY_S]
             if due and not should_stop():
                 self._remove_covered(cover, due)
 
@@ -175,17 +207,17 @@ class Compactor:
         stored = self._listing.fetch(cover)
         content = None if stored is None else self._listing.decode_if_intact(cover, stored)
         if stored is None or content is None:  # the parts are the only readable copy
-            if cover.name in self._listing.damaged and _make_up(parts, cover):
-                self._merge(parts)
+            if cover.name in self._listing.damaged and _add_up_to(parts, cover):
+                self._merge_again(parts)
             return
-        sha256, own = self._merged.get(cover.name, ("", set()))
-        own = own if sha256 == digest(stored) else set()
-        held = [part for part in parts if part in own or self._is_held_by(part, content)]
+        own = self._own.get(cover.name)
+        known = own.parts if own is not None and own.sha256 == digest(stored) else ()
+        held = [part for part in parts if part in known or self._is_held_by(part, content)]
         if held:
             self._guard.verify()
             self._listing.delete(held)
         for part in held:
-            self._covered_s.pop(part, None)
+            self.waiting.pop(part, None)
 
     def _is_held_by(self, segment: SliceName, cover: ArchivedSegment) -> bool:
         """Compares a part with its merged segment. One that differs came from another server and is kept."""
@@ -199,6 +231,6 @@ class Compactor:
         return False
 
 
-def _make_up(parts: Sequence[SliceName], whole: SliceName) -> bool:
+def _add_up_to(parts: Sequence[SliceName], whole: SliceName) -> bool:
     is_contiguous = all(after.first_index == before.last_index + 1 for before, after in pairwise(parts))
     return is_contiguous and merged_name(parts).name == whole.name

@@ -4,6 +4,9 @@ Invariant: at each `commit`, the events so far give exactly the database at its 
 entry, while the rows of a table are still to be copied, or between an omitted row version and its erasure.
 
 An event is built only when it is about to be sent, so it obeys the permissions and erasures of that time.
+
+Rows come from two sources. `replay` reads them from the log. `copy` reads them from a view, for the tables that had
+rows before the stream knew them: all tables after a `reset`, and those that were moved into the database.
 """
 
 from __future__ import annotations
@@ -81,7 +84,7 @@ class EventSource:
         self.uncopied: set[int] = set()
         self.view: Any = None
         self._time_ms = 0  # of `log_index`, once it is known
-        self._has_new_table = False  # whose rows the entries that were read before may lack
+        self._must_reread = False  # see `replay`
         self._has_uncommitted = True
         self._withheld_until = 0  # the first log index that may have a commit
         self._current_erasures = erasure_list(env)
@@ -114,7 +117,8 @@ class EventSource:
         """Yields a commit, if one is due and the events so far give a state of the database."""
         log_index = self.log_index
         is_due = self._has_uncommitted or (may_be_empty and log_index > self.committed_index)
-        if is_due and not self.uncopied and log_index >= self._withheld_until:
+        is_consistent = not self.uncopied and log_index >= self._withheld_until
+        if is_due and is_consistent:
             self._time_ms = self._time_ms or self.entries.time_ms_at(log_index, self._hub.applied_index)
             position = self._tables.position(
                 self._env.world.cluster_id, log_index, self._hub.stretches.name_for(log_index)
@@ -124,10 +128,13 @@ class EventSource:
             yield event
 
     def replay(self, until: int) -> Iterator[bytes]:
-        """Yields the events of the entries up to `until`."""
+        """Yields the events of the entries up to `until`, with a commit after each batch of entries.
+
+        A batch may lack the rows of tables that were unknown when it was read, so a new table ends it early.
+        """
         tables, uncopied, row_kinds = self._tables.by_id, self.uncopied, RowEffect.kinds
         while self.log_index < until:
-            self._has_new_table = False
+            self._must_reread = False
             for log_index, time_ms, effects in self.entries.read(self.log_index + 1, until, tables):
                 for effect in effects:
                     if effect[0] not in row_kinds:
@@ -138,10 +145,10 @@ class EventSource:
                         else:
                             yield self._row_event(log_index, effect)
                 self.log_index, self._time_ms = log_index, time_ms or self._time_ms
-                if self._has_new_table:
+                if self._must_reread:
                     break
             self.entries.release()
-            if self._has_new_table and self.log_index < until:
+            if self._must_reread and self.log_index < until:
                 self._env.maybe_yield()
                 continue
             yield from self.commit()
@@ -167,21 +174,26 @@ class EventSource:
                 yield self._row_event(self.log_index, (PUT_ROW, table_id, key, row))
             if len(keys) < limit:
                 return
-            low, limit = keys[-1] + b"\0", max(1, min(4 * limit, SCAN_ROWS, SCAN_BYTES // max(map(len, rows))))
+            low = keys[-1] + b"\0"
+            rows_that_fit = SCAN_BYTES // max(map(len, rows))
+            limit = max(1, min(4 * limit, SCAN_ROWS, rows_that_fit))  # it starts small, since rows may be large
 
     def _row_event(self, log_index: int, effect: RawEffect) -> bytes:
+        """Takes (PUT_ROW, table ID, key, row) or (DELETE_ROW, table ID, key), unnamed since it runs for every row."""
         table_id, key, erasures = effect[1], effect[2], self._erasures
-        name = self._names.get(table_id) or self._admit(table_id)
+        name = self._names.get(table_id) or self._authorize(table_id)
         self._has_uncommitted = True
         if effect[0] == PUT_ROW:
             if log_index >= erasures.last_index or not erasures.hides(table_id, key, log_index):
                 return _PUT % (name, key_json(key), effect[3])
         elif key != HIDDEN_KEY:
             return _DELETE % (name, key_json(key))
+        # The row was erased later. Without this event, the consumer has no state of the database until the erasure.
         self._withheld_until = erasures.last_index
         return BREAK
 
-    def _admit(self, table_id: int) -> bytes:
+    def _authorize(self, table_id: int) -> bytes:
+        """Raises unless the user may read a table. Returns its name as JSON, which is cached until the next check."""
         table = self._tables.by_id[table_id]
         self._require_table(table)
         name = self._names[table_id] = compact_copy(orjson.dumps(table.name))
@@ -191,27 +203,30 @@ class EventSource:
         database = self._tables.database
         if isinstance(effect, DatabaseEffect) and effect.uuid == database.uuid:
             raise database_gone(database)
-        if not isinstance(effect, TableEffect):
-            return
-        table = self._tables.by_id.get(effect.table_id)
+        if isinstance(effect, TableEffect) and effect.table_id in self._tables.by_id:
+            yield from self._table_events(self._tables.by_id[effect.table_id], effect)
+        elif isinstance(effect, CreateTable) and effect.database == database.uuid:
+            yield self._create(StreamTable.of(effect), has_rows=False)
+        elif isinstance(effect, AlterTable) and effect.changes.get("database") == database.uuid:
+            yield self._create(self._moved_in(log_index, effect.table_id, effect.changes.get("name")), has_rows=True)
+
+    def _table_events(self, table: StreamTable, effect: TableEffect) -> Iterator[bytes]:
+        """Yields the events for a change of one of the database's tables."""
         changes = effect.changes if isinstance(effect, AlterTable) else {}
-        if table is None:
-            if isinstance(effect, CreateTable) and effect.database == database.uuid:
-                yield self._create(StreamTable.of(effect), has_rows=False)
-            elif changes.get("database") == database.uuid:
-                yield self._create(self._moved_in(log_index, effect.table_id, changes.get("name")), has_rows=True)
-        elif isinstance(effect, DropTable) or changes.get("database", database.uuid) != database.uuid:
+        is_moved_out = "database" in changes and changes["database"] != self._tables.database.uuid
+        if isinstance(effect, DropTable) or is_moved_out:
             self._tables.discard(table.table_id)
             self.uncopied.discard(table.table_id)
             yield self._event("drop_table", table=table.name)
-        else:
-            name = changes.get("name", table.name)
-            self._tables.put(table._replace(name=name))
-            self._admit(table.table_id)
-            if name != table.name:
-                yield self._event("rename_table", table=table.name, to=name)
-            if not changes or changes.keys() - PLACE_FIELDS:
-                yield self._event("alter_table", table=name)
+            return
+        name = changes.get("name", table.name)
+        self._tables.put(table._replace(name=name))
+        self._authorize(table.table_id)
+        if name != table.name:
+            yield self._event("rename_table", table=table.name, to=name)
+        is_only_renamed = changes and not changes.keys() - PLACE_FIELDS
+        if not is_only_renamed:
+            yield self._event("alter_table", table=name)
 
     def _moved_in(self, log_index: int, table_id: int, name: str | None) -> StreamTable:
         """The catalog cannot identify the table, which may have been renamed or dropped since."""
@@ -224,10 +239,11 @@ class EventSource:
 
     def _create(self, table: StreamTable, has_rows: bool) -> bytes:
         self._tables.put(table)
-        self._admit(table.table_id)
-        self._has_new_table = not has_rows or self._has_new_table
+        self._authorize(table.table_id)
         if has_rows:
             self.uncopied.add(table.table_id)
+        else:
+            self._must_reread = True
         return self._event("create_table", table=table.name, primary_key=table.primary_key)
 
     def _event(self, kind: str, **fields: object) -> bytes:
