@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import textwrap
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -21,39 +22,44 @@ def _rate(row: Mapping[str, str], product: str = REWINDDB) -> float:
     return float(row[f"per s: {product}"].replace(",", ""))
 
 
-def _rates(rows: Mapping[str, Mapping[str, str]]) -> str:
-    """The rate of each named row, to three digits, with its ratio if RethinkDB was measured."""
-    text = " or ".join(f"{float(f'{_rate(row):.3g}'):,.0f} {name}" for name, row in rows.items()) + " per second"
-    ratios = " and ".join(f"{float(row['ratio']):.1f}" for row in rows.values() if "ratio" in row)
-    return f"{text}, {ratios} times RethinkDB's rate" if ratios else text
+def _ratio(row: Mapping[str, str]) -> float:
+    """The ratio of rates, or 0 without RethinkDB. A table's own ratio may be that of CPU times."""
+    return _rate(row) / _rate(row, RETHINKDB) if row.get(f"per s: {RETHINKDB}") else 0
 
 
-def deployed(rows: Rows) -> str:
-    """The table's ratio is that of CPU times, so that of the rates is computed here."""
+def speed_row(setup: str, rows: Rows, gets: str, writes: str) -> str:
+    """A line of the README's table: two workloads' rates, to three digits, and the best and the weakest ratio."""
 
-    def by_rate(row: Mapping[str, str]) -> Mapping[str, str]:
-        return {**row, "ratio": str(_rate(row) / _rate(row, RETHINKDB))} if "ratio" in row else row
+    def cell(text: str, label: str) -> str:
+        return f"{text} ({ratio:.1f}x)" if (ratio := _ratio(rows[label])) else text
 
-    named = {"point gets": by_rate(rows[GETS.label]), "durable inserts": by_rate(rows[INSERTS.label])}
-    return f"Three members with TLS and an encrypted vault handle {_rates(named)}."
-
-
-def throughput(rows: Rows) -> str:
-    named = {"point gets": rows[WORKLOADS["get"].label], "durable inserts": rows[WORKLOADS["insert"].label]}
-    return f"With data in memory, a server handles {_rates(named)}."
+    rates = [cell(f"{float(f'{_rate(rows[label]):.3g}'):,.0f}", label) for label in (gets, writes)]
+    ranked = sorted((label for label in rows if _ratio(rows[label])), key=lambda label: _ratio(rows[label]))
+    extremes = [cell(label, label) for label in (ranked[-1], ranked[0])] if ranked else ["", ""]
+    return f"| {' | '.join([setup, *rates, *extremes])} |"
 
 
-def beyond_cache(rows: Rows) -> str:
-    named = {"gets": rows["get"], "index lookups": rows["lookup"]}
-    return f"With data of ten times the cache on a slow disk, it handles {_rates(named)}."
+def summary(rows_of: Callable[[str], Rows]) -> str:
+    """The README's figures. `rows_of` returns the manual's table for a part of `report`."""
+    gets, inserts = WORKLOADS["get"].label, WORKLOADS["insert"].label
+    lines = [
+        "| Setup | Gets per s | Durable writes per s | Best workload | Weakest workload |",
+        "| --- | --- | --- | --- | --- |",
+        speed_row("Three members, TLS, encrypted vault", rows_of("deployed"), GETS.label, INSERTS.label),
+        speed_row("One server, data in memory", rows_of("throughput"), gets, inserts),
+        speed_row("Data ten times the cache, slow disk", rows_of("beyond_cache"), "get", "update"),
+        "",
+        textwrap.fill(_recovery(rows_of("recovery")), 120),
+    ]
+    return "\n".join(lines)
 
 
-def recovery(rows: Rows) -> str:
+def _recovery(rows: Rows) -> str:
     def largest(label: str) -> str:
         return list(rows[label].values())[-1]
 
     return (
-        f"It restores {largest('rows')} rows of 1 KB without secondary indexes in "
+        f"A server restores {largest('rows')} rows of 1 KB without secondary indexes in "
         f"{largest('into the running server, without indexes')}. During a bulk load, a write reaches the vault within "
         f"{largest('archive lag, longest')}."
     )

@@ -13,9 +13,8 @@ import shlex
 import shutil
 import subprocess
 import sys
-import textwrap
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -43,23 +42,20 @@ class Part(NamedTuple):
     Attributes:
         command: What follows `python -m benchmarks.`.
         short: More options, for a run that only shows that the benchmark works.
-        headline: Returns the README's sentence about the results.
     """
 
     page: str
     command: str
     short: str
-    headline: Callable[[headlines.Rows], str] | None = None
 
 
 PARTS: Final = {
-    "deployed": Part(QUERIES, "deployed --rounds 3", f"--rows 1000 {BRIEFLY}", headlines.deployed),
-    "throughput": Part(QUERIES, "throughput --seconds 0.5", f"--rows 2000 {BRIEFLY}", headlines.throughput),
+    "deployed": Part(QUERIES, "deployed --rounds 3", f"--rows 1000 {BRIEFLY}"),
+    "throughput": Part(QUERIES, "throughput --seconds 0.5", f"--rows 2000 {BRIEFLY}"),
     "beyond_cache": Part(
         QUERIES,
         "scale disk --data-mb 640 --cache-mb 64 --latency-ms 2 --seconds 1",
         f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
-        headlines.beyond_cache,
     ),
     "filters": Part(QUERIES, "filters --rows 5000 --rows 50000 --rounds 9", "--rounds 1"),
     "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
@@ -82,10 +78,7 @@ PARTS: Final = {
     "scale_out": Part(QUERIES, "scale_out", "--tables 3 --seconds 1 --rows 2000 --sizes 1,2 --rounds 1"),
     "conversion": Part(QUERIES, "conversion", "--megabytes 10"),
     "recovery": Part(
-        BACKUPS,
-        "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby",
-        "--sizes 10",
-        headlines.recovery,
+        BACKUPS, "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby", "--sizes 10"
     ),
     "damage": Part(BACKUPS, "damage --sizes 50,500", "--sizes 50 --rounds 1"),
     "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),
@@ -107,6 +100,16 @@ def replace_block(page: str, name: str, content: str) -> str:
 
 def _write(path: Path, name: str, content: str) -> None:
     path.write_text(replace_block(path.read_text(encoding="utf-8"), name, content), encoding="utf-8")
+
+
+def write_headlines(root: Path) -> None:
+    """Derives the README's figures from the manual's tables."""
+
+    def rows_of(name: str) -> headlines.Rows:
+        page = (root / PARTS[name].page).read_text(encoding="utf-8")
+        return read_rows(page.partition(f"<!-- bench: {name} -->")[2].partition("<!-- end -->")[0])
+
+    _write(root / README, "headlines", f"\n\n{headlines.summary(rows_of)}\n\n")
 
 
 def _machine() -> str:
@@ -154,8 +157,7 @@ def main(names: Sequence[str], is_short: bool) -> None:
         click.echo(f"\n== {name}\n")
         results = _measure(f"{part.command} {part.short}".strip() if is_short else part.command, commit)
         _write(root / part.page, name, f"\n\n{results}\n\n")
-        if part.headline:
-            _write(root / README, name, f"\n{textwrap.fill(part.headline(read_rows(results)), 120)} ")
+        write_headlines(root)
         if name == "throughput":
             headlines.draw_chart(read_rows(results), root / headlines.CHART)
         click.echo(f"Wrote {(root / part.page).relative_to(ROOT)} after {time.monotonic() - start_s:.0f} s.")

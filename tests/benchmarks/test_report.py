@@ -14,7 +14,7 @@ from integration import ROOT
 
 @pytest.mark.parametrize("page", [README, QUERIES, BACKUPS])
 def test_each_part_has_a_block_and_each_block_a_part(page):
-    parts = [name for name, part in PARTS.items() if part.page == page or (part.headline and page == README)]
+    parts = ["headlines"] if page == README else [name for name, part in PARTS.items() if part.page == page]
     blocks = re.findall(r"<!-- bench: (\w+) -->.*?<!-- end -->", (ROOT / page).read_text(encoding="utf-8"), re.DOTALL)
     assert sorted(blocks) == sorted(parts)
 
@@ -27,11 +27,11 @@ def test_only_the_named_block_changes():
 
 
 @pytest.mark.parametrize(
-    ("other", "ending"), [({}, "."), ({"RethinkDB": [5000]}, ", 2.5 and 0.2 times RethinkDB's rate.")]
+    ("other", "cells"),
+    [({}, "12,300 | 987 |  | "), ({"RethinkDB": [5000]}, "12,300 (2.5x) | 987 (0.2x) | get (2.5x) | range (0.1x)")],
 )
-def test_headline_quotes_the_table(capsys, other, ending):
+def test_headline_quotes_the_table(capsys, other, cells):
     print_header(["query"], ["per s"], ["RewindDB", *other])
-    for label, rate in (("get", 12_345), ("lookup", 987)):
+    for label, rate in (("get", 12_345), ("range", 500), ("update", 987)):
         print_comparison([label], {"RewindDB": [rate], **other})
-    sentence = headlines.beyond_cache(read_rows(capsys.readouterr().out))
-    assert sentence.endswith(f"12,300 gets or 987 index lookups per second{ending}")
+    assert headlines.speed_row("disk", read_rows(capsys.readouterr().out), "get", "update") == f"| disk | {cells} |"
