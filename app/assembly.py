@@ -69,9 +69,9 @@ from rewinddb.server.monitoring.issues import IssueRegistry
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
 from rewinddb.server.readers.driver_service import DriverService
+from rewinddb.server.readers.facade import NoReaders, Readers
 from rewinddb.server.readers.messages import QueryResources
 from rewinddb.server.readers.reader_queries import ReaderQueries, process_rows
-from rewinddb.server.readers.service import NoReaders, Readers
 from rewinddb.server.readers.sizing import MemoryPlan
 from rewinddb.server.system_tables import SystemTables
 from rewinddb.storage.machine import AppliedChange, Machine, MachineListeners

@@ -37,7 +37,7 @@ from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.data.views import Views
 from rewinddb.server.integrity.comparison import COMPARISONS
 from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
-from rewinddb.server.readers.service import NoReaders, Readers
+from rewinddb.server.readers.facade import NoReaders, Readers
 
 
 class Features:
@@ -67,19 +67,9 @@ class Features:
         self.succession = SuccessionService(context, self.backups, end_feeds)
         self.declared_backups = DeclaredBackups(context, self.backups)
 
-        history = self.backups.history
-        self.time_travel = create_time_travel(context, history=history)
-        recent_bytes = settings.log.segment_bytes * 9 // 8  # so that a live stream stays in it at a new segment
-        self._history_log = local_log = HistoryLog(
-            context.replica,
-            context.fibers,
-            describe=history.current_log,
-            first_index=checkpoints.first_index,
-            recent_index=lambda: retention.newest(recent_bytes),
-        )
-        self._inherited_log = InheritedEntries(local_log, history, context.fibers, settings.log.retain_bytes)
-        context.replica.retained = self._inherited_log
+        self._connect_history(context, storage)
 
+        history = self.backups.history
         self.branches = create_branch_service(
             context,
             checkpoints=checkpoints,
@@ -126,6 +116,21 @@ class Features:
             self.backups.scheduler.clock_step_effects,
         )
         self._collection_listeners = self._create_collection_listeners()
+
+    def _connect_history(self, context: ServerContext, storage: Storage) -> None:
+        """Lets queries read past states, and lets resumed feeds read beyond the retained log."""
+        settings, history = context.settings, self.backups.history
+        self.time_travel = create_time_travel(context, history=history)
+        recent_bytes = settings.log.segment_bytes * 9 // 8  # so that a live stream stays in it at a new segment
+        self._history_log = local_log = HistoryLog(
+            context.replica,
+            context.fibers,
+            describe=history.current_log,
+            first_index=storage.checkpoints.first_index,
+            recent_index=lambda: self._retention.newest(recent_bytes),
+        )
+        self._inherited_log = InheritedEntries(local_log, history, context.fibers, settings.log.retain_bytes)
+        context.replica.retained = self._inherited_log
 
     def tasks(self) -> list[Callable[[], object]]:
         """Returns what must be called every second."""
