@@ -87,6 +87,9 @@ class Engine(Reader, Protocol):
         Raises Overloaded (nothing was written; retry shortly), DiskFull or Corrupt.
         """
 
+    def existing(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Returns those of some ascending keys that have a value."""
+
     def view(self) -> View: ...
 
     def flush(self) -> int:

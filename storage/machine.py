@@ -522,6 +522,32 @@ class Machine:
         if self.on_changes is not None:
             self.on_changes(log_index, time_ms, changes)
 
+    # --- replaying without readers or watchers; the next `apply` writes what these methods stage
+
+    def stage_merged(self, table_id: int, keys: list[bytes], rows: list[bytes | None]) -> None:
+        """Stages the last versions that some entries give to rows, by ascending key. None deletes a row."""
+        assert not self._parts and not self.watched
+        table = self._tables.get(table_id)
+        if table is None:
+            return  # it was dropped by an earlier entry
+        if any(self.index_function or sindex.is_ready for sindex in table.sindexes):  # these need the old rows
+            pairs = zip(keys, rows, strict=True)
+            effects = [(DELETE_ROW if row is None else PUT_ROW, table_id, key, row) for key, row in pairs]
+            self._stage_effects(self._staged_index + 1, 0, effects, [])
+        else:
+            names = [table.prefix + key for key in keys]
+            existing = self.engine.existing(names)
+            self._staged.rows = {  # an absent row gets no tombstone, which would store an erased key
+                name: row for name, row in zip(names, rows, strict=True) if row is not None or name in existing
+            }
+            self._counts[table_id] = self._counts.get(table_id, 0) + len(rows) - rows.count(None) - len(existing)
+            self._touched.add(table_id)
+        self._seal(self._staged_index)
+
+    def skip_to(self, log_index: int) -> None:
+        """Counts the entries up to this one as applied."""
+        self._staged_index = max(self._staged_index, log_index)
+
     # --- the catalog
 
     def _change_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:

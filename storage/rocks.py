@@ -82,6 +82,7 @@ UNLISTING_APPLIED_BYTES: Final = 8
 FORMAT_KEY: Final = b"m format"
 STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
+SCANNED_PER_LOOKUP: Final = 3  # keys that a scan passes in less than the time of one lookup
 CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
 SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
 SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
@@ -476,6 +477,21 @@ class RocksEngine(RocksReader):
         if 0 < limit <= STEPPED_ROWS and not reverse and is_lookup(low, high):
             return self._caches.lookups.values(low, high, limit)
         return self._scan_values(low, high, limit, reverse)
+
+    def existing(self, keys: Sequence[bytes]) -> set[bytes]:
+        """Scans as far as the stored keys are about as dense as these, and looks up the rest."""
+        options, high = ReadOptions(), keys[-1] + b"\0"
+        options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
+        options.set_max_skippable_internal_keys(GAP_SKIPS)
+        scanned = list(islice(self._db.keys(from_key=keys[0], read_opt=options), SCANNED_PER_LOOKUP * len(keys)))
+        found, low = set(keys).intersection(scanned), scanned[-1] + b"\0" if scanned else keys[0]
+        with suppress(_TooManySkips):  # any other error that has ended the scan is raised here
+            if not _walk(self._db.iter(options), low, high, 1, reverse=False):
+                return found
+        for start in range(bisect_left(keys, low), len(keys), MULTI_GET_KEYS):
+            some = keys[start : start + MULTI_GET_KEYS]
+            found.update([key for key, row in zip(some, super().get_many(some), strict=True) if row is not None])
+        return found
 
     def has_cached_lookup(self, low: bytes, high: bytes, limit: int) -> bool:
         """Whether a forward `scan_values` would be answered by the cache of index lookups."""

@@ -75,11 +75,17 @@ def partitions(runs: Sequence[Run]) -> list[Partition]:
     ]
 
 
-def write_partition(partition: Partition, path: Path) -> None:
-    """Merges a partition into an SST file. Raises OSError or NoSpace."""
+def read_partition(partition: Partition) -> dict[bytes, bytes]:
+    """Returns a partition's entries, unsorted. Raises OSError."""
     entries: dict[bytes, bytes] = {}
     for run, count in partition.runs:
         entries.update(_read_range(run, count, partition.low, partition.high))
+    return entries
+
+
+def write_partition(partition: Partition, path: Path) -> None:
+    """Merges a partition into an SST file. Raises OSError or NoSpace."""
+    entries = read_partition(partition)
     keys = sorted(entries)
     write_entries(path, keys, list(map(entries.__getitem__, keys)))
 

@@ -20,6 +20,7 @@ from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record, decode_p
 from rewinddb.wal.segment import parse_name
 
 READ_BYTES: Final = 1 << 20
+MIN_READ_BYTES: Final = 4096
 
 Position = tuple[int, int]
 """(segment number, offset of a record)"""
@@ -83,9 +84,8 @@ class LogTail:
         if self._handle < 0 or first != self._next:
             self._find(first)
         found: list[Record] = []
-        while sum(len(record.payload) for record in found) < max_bytes:
-            if not self._read_some(known, found, max_bytes) or self._next > known.last_index:
-                break
+        while max_bytes > 0 and self._next <= known.last_index:
+            max_bytes = self._read_some(known, found, max_bytes)
         return found
 
     def seek(self, first: int, position: Position) -> None:
@@ -158,41 +158,42 @@ class LogTail:
                 continue
         return -1
 
-    def _read_some(self, known: Known, found: list[Record], max_bytes: int) -> bool:
-        """Appends the entries of one file read to `found`. Returns False if no more can be read for now."""
-        records, offsets, end = self._records()
+    def _read_some(self, known: Known, found: list[Record], room: int) -> int:
+        """Appends the entries of one file read to `found`. Returns the bytes left of `room`, or 0 to stop for now."""
+        size = min(self._read_bytes, room + MIN_READ_BYTES)  # records beyond the room would be decoded again
+        records, offsets, end = self._records(size)
         following: list[tuple[int, int, Path]] = []
         if not records:
             following = [segment for segment in self._segments() if segment[0] > self._number]
             # A later segment means that this one is sealed, but it may have grown since the last read.
-            records, offsets, end = self._records() if following else (records, offsets, end)
-        size = sum(len(record.payload) for record in found)
+            records, offsets, end = self._records(size) if following else (records, offsets, end)
+        expected, last_offset, last_index = self._next, None, known.last_index
+        term = known.term(expected)
+        has_one_term = term == known.term(min(expected + len(records), last_index))
         for record, offset in zip(records, offsets, strict=True):
-            if record.kind < FIRST_ENTRY_KIND or record.raft_term != known.term(record.log_index):
+            kind, raft_term, log_index, payload = record
+            is_usual = has_one_term and log_index == expected <= last_index
+            if kind < FIRST_ENTRY_KIND or raft_term != (term if is_usual else known.term(log_index)):
                 continue
-            if record.log_index > known.last_index or (found and size >= max_bytes):
-                self._offset += offset
-                return False
-            if record.log_index < self._next:
+            if log_index > last_index or room <= 0:
+                end, room = offset, 0
+                break
+            if log_index < expected:
                 continue
-            if record.log_index > self._next:
-                raise EntriesGone(f"Entry {self._next} is not in the log; entry {record.log_index} follows.")
+            if log_index > expected:
+                raise EntriesGone(f"Entry {expected} is not in the log; entry {log_index} follows.")
             found.append(record)
-            self.last_record = (self._number, self._offset + offset)
-            size += len(record.payload)
-            self._next += 1
-            self._is_seeking = False
+            expected, last_offset, room = expected + 1, offset, room - len(payload)
+        if last_offset is not None:
+            self._next, self._is_seeking, self.last_record = expected, False, (self._number, self._offset + last_offset)
         self._offset += end
-        if records:
-            return True
-        if not following:
-            return False
-        self._open(following[0])
-        return True
+        if following and not records:
+            self._open(following[0])
+        return room if records or following else 0
 
-    def _records(self) -> tuple[list[Record], list[int], int]:
+    def _records(self, size: int) -> tuple[list[Record], list[int], int]:
         """Reads the complete records at the current position. Returns (records, relative offsets, relative end)."""
-        data = self._files.pread(self._handle, READ_BYTES if self._is_seeking else self._read_bytes, self._offset)
+        data = self._files.pread(self._handle, READ_BYTES if self._is_seeking else size, self._offset)
         records, offsets, end, needed = decode_prefix(data, self._number)
         if not records and needed > len(data):
             data = self._files.pread(self._handle, needed, self._offset)

@@ -6,7 +6,6 @@ Any doubt about the parent or the log after it leads to a full backup, not to an
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
@@ -20,10 +19,10 @@ from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.recovery.backups.log_changes import (
     FOREIGN_PARENT,
     NeedsFullBackup,
+    WrittenKeys,
     collect_changed_keys,
     entries_since,
 )
-from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LogSegmentReleased
 from rewinddb.backup.recovery.reading.log_entries import VaultLog
 from rewinddb.backup.vault_requests import IncrementalOptions
@@ -75,7 +74,7 @@ def _find_changes(
     info = LocalLogInfo(
         options.log_dir, first, last, tuple(terms), 0, erasures=(), checkpoints_folder=options.checkpoints_dir
     )
-    sorter, limit, heartbeat = KeySorter(scratch), RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
+    limit, heartbeat = RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
 
     def on_read(size: int) -> None:
         heartbeat()
@@ -86,14 +85,16 @@ def _find_changes(
         parent = _choose_parent(vault, contents, request, options.max_incrementals)
         tables = {table.table_id: table for table in parent.tables if (table.table_id, table.uuid) in selected}
         entries = entries_since(parent, VaultLog(vault, parent.cluster_id, contents.segments), LocalLog(info))
-        collect_changed_keys(entries, parent, image.catalog, tables, sorter, on_read)
+        written = {table_id: WrittenKeys(scratch / str(table_id)) for table_id in tables}
+        collect_changed_keys(entries, parent, image.catalog, written, on_read)
+        changed = {table_id: sum(map(len, keys.ranges())) for table_id, keys in written.items()}
     except UnknownKey as error:
         raise NeedsFullBackup("the previous backup or the log after it is encrypted with another key") from error
     except (UnfitArchive, NotInVault, ObjectArchived, LogSegmentReleased, Corrupt, OSError) as error:
         raise NeedsFullBackup(f"the changes since the previous backup could not be read: {error}") from error
-    changed = Counter(table_id for table_id, _, _ in sorter.rows())
     tables = _incremental_tables(image, parent, tables, changed)
-    return ChangeSet(parent, tables, ((table_id, key) for table_id, key, _ in sorter.rows() if table_id in tables))
+    rows = ((one, key) for one in sorted(tables) for keys in written[one].ranges() for key in sorted(keys))
+    return ChangeSet(parent, tables, rows)
 
 
 def _choose_parent(
@@ -120,7 +121,7 @@ def _choose_parent(
 
 
 def _incremental_tables(
-    image: CheckpointReader, parent: ImageManifest, tables: Mapping[int, TableImage], changed: Counter[int]
+    image: CheckpointReader, parent: ImageManifest, tables: Mapping[int, TableImage], changed: Mapping[int, int]
 ) -> dict[int, TableImage]:
     """Returns those of `tables` that are worth storing incrementally. Raises NeedsFullBackup if the chain is not.
 

@@ -9,12 +9,13 @@ corrects the databases from the log.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import astuple, dataclass, replace
 from functools import cached_property
+from itertools import chain
 from pathlib import Path
-from typing import Final
+from typing import Final, TypeVar
 
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint, blaming_checkpoint
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
@@ -35,9 +36,11 @@ from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
-from rewinddb.wal.record import FIRST_ENTRY_KIND
+from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
 
 READ_BYTES: Final = 256 << 10
+
+T = TypeVar("T")
 
 
 class LogSegmentReleased(RewindError):
@@ -110,6 +113,20 @@ class LocalLog(Log):
         super().__init__(_segments(info), {} if term is None else {info.first_index - 1: term})
 
     def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
+        with closing(self._read(requested, only, until_ms, _entries_of)) as lists:
+            yield from chain.from_iterable(lists)
+
+    def records(self, first: int, last: int) -> Iterator[LogEntry | Record]:
+        """Like `read` within `ranges`, but faster: it omits membership changes, and does not decode timestamps."""
+        return chain.from_iterable(self._read(self.ranges.between(first, last), None, None, _with_effects))
+
+    def _read(
+        self,
+        requested: IndexRanges,
+        only: RowFilter | None,
+        until_ms: int | None,
+        convert: Callable[[list[Record]], Iterable[T]],
+    ) -> Generator[Iterable[LogEntry | T], None, None]:
         with closing(self._info.open_tail()) as tail:
             folder = self._info.checkpoints_folder
             filters = None if folder is None else LocalFilters(folder / FILTERS_DIR, tail)
@@ -122,13 +139,13 @@ class LocalLog(Log):
                 runs = skip_runs((run for one in requested for run in filters.runs(*one)), only, until_ms)
             try:
                 for run in runs:
-                    yield from run if isinstance(run, list) else self._read_run(tail, run)
+                    yield from [run] if isinstance(run, list) else map(convert, self._read_run(tail, run))
             except (EntriesGone, FileNotFoundError) as error:
                 raise LogSegmentReleased(
                     "The server deleted the log segment that was being read.", "Try again."
                 ) from error
 
-    def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[LogEntry]:
+    def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[list[Record]]:
         low, known = run.first_index, self._known._replace(last_index=min(run.last_index, self.last_index))
         if run.location is not None:
             tail.seek(low, run.location)
@@ -136,9 +153,7 @@ class LocalLog(Log):
             records = tail.read(low, known, READ_BYTES)
             if not records:
                 raise LogSegmentReleased(f"The server's log ends unexpectedly before entry {low}.", "Try again.")
-            for kind, raft_term, log_index, data in records:
-                payload = data if kind == FIRST_ENTRY_KIND else b""
-                yield as_log_entry((log_index, raft_term, time_of(payload) if payload else 0, payload))
+            yield records
             low = records[-1].log_index + 1
 
     def term(self, index: int) -> int | None:
@@ -159,6 +174,16 @@ class LocalLog(Log):
         catalog = tuple(CreateDatabase(uuid, name) for uuid, name in info.databases if before)
         time_ms = _first_time_ms(self.read(self.first_index, self.last_index)) if before else 0
         return BareState(LOG_START, info.cluster_id, before, self.term(before) or 0, time_ms, catalog), *states
+
+
+def _entries_of(records: list[Record]) -> Iterator[LogEntry]:
+    for kind, raft_term, log_index, data in records:
+        payload = data if kind == FIRST_ENTRY_KIND else b""
+        yield as_log_entry((log_index, raft_term, time_of(payload) if payload else 0, payload))
+
+
+def _with_effects(records: list[Record]) -> list[Record]:
+    return [record for record in records if record.kind == FIRST_ENTRY_KIND]
 
 
 def _first_time_ms(entries: Iterable[LogEntry]) -> int:

@@ -27,6 +27,7 @@ from rewinddb.model.effect import time_of
 from rewinddb.model.errors import UnfitArchive
 
 READ_AHEAD: Final = 4  # segments fetched and decompressed while one is being applied
+LARGE_BYTES: Final = 1 << 20  # as stored; such a segment can take 32 MiB in memory, so only one is read ahead
 
 
 @contextmanager
@@ -51,7 +52,8 @@ class VaultLog(Log):
     def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
         steps = (step for first, last in requested for step in self.steps(first, last))
         runs = [EntryRun(step.first_index, step.last_index, None, step.segment) for step in steps]
-        pool = ThreadPoolExecutor(READ_AHEAD, thread_name_prefix="vault")
+        ahead = 1 if not only and any(run.location.stored_bytes > LARGE_BYTES for run in runs) else READ_AHEAD
+        pool = ThreadPoolExecutor(READ_AHEAD if only else ahead, thread_name_prefix="vault")
         with (
             rejecting_malformed_effects(),
             prefetching(self._vault, (run.location for run in runs if not only)) as vault,
@@ -62,7 +64,7 @@ class VaultLog(Log):
                 else skip_runs(map_ahead(pool, self._with_filter, runs, READ_AHEAD), only, until_ms)
             )
             try:
-                for entries in map_ahead(pool, partial(self._fetch, SegmentReader(vault)), needed, READ_AHEAD):
+                for entries in map_ahead(pool, partial(self._fetch, SegmentReader(vault)), needed, ahead):
                     yield from entries
             finally:
                 # Do not wait: the garbage collector may close this generator on one of the pool's own threads.

@@ -9,31 +9,34 @@ from __future__ import annotations
 
 import shutil
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
+from itertools import dropwhile
 from pathlib import Path
-from typing import Final, TypeVar, cast
+from typing import Final, TypeVar
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, touching
+from rewinddb.backup.recovery.reading.write_batches import write_batches
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect, decode_stored
-from rewinddb.model.effect_types import RawEffect, RowEffect, SingleRowEffect
+from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect_types import RawEffect, RowEffect, SystemEffect
 from rewinddb.model.errors import Overloaded, ReqlError, UnfitArchive
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from rewinddb.storage.machine import Machine
+from rewinddb.storage.machine import PART_BYTES, Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
 
@@ -41,10 +44,10 @@ FULL_SETTINGS: Final = RocksSettings(cache_bytes=256 << 20)
 LINKED_SETTINGS: Final = RocksSettings(
     cache_bytes=128 << 20, compacts=False
 )  # compaction would copy the hard-linked files
-MERGED_ROWS: Final = 20_000  # changed rows applied in one batch
-MERGED_BYTES: Final = 32 << 20
+MERGED_BYTES: Final = 64 << 20  # of changed rows in memory
+ROW_OVERHEAD_BYTES: Final = 140  # two object headers and a dict slot
+STEP_ROWS: Final = 256  # merged rows per write, unless they are large
 STALL_RETRY_S: Final = 0.005
-MERGED: Final = b"merged"  # placeholder payload of a merged batch
 
 IndexFunctions = Callable[[Table, Index], IndexFunction]
 T = TypeVar("T")
@@ -185,9 +188,11 @@ def replay_more_tables(
 class LogReplay:
     """Applies log entries to a storage directory that has no readers yet.
 
-    Only the last write to a row matters, so the row changes of many entries are merged and applied in key order, which
-    takes a third of the time. Any other entry is applied alone, after those before it. Rows of tables outside
-    `table_ids` are skipped, and with `only_rows` so is everything but rows.
+    Only the last write to a row matters, so the row changes of many entries are merged, and written in key order when
+    they fill MERGED_BYTES. Any other entry is applied alone, after those before it unless it only changes system
+    documents. The directory is therefore a state of the log only when `apply` has returned.
+
+    Rows of tables outside `table_ids` are skipped, and with `only_rows` so is everything but rows.
     """
 
     def __init__(
@@ -207,46 +212,67 @@ class LogReplay:
         self._changed = changed
         self._total = last_index - self._first_index
         self._progress = progress
-        self._rows: dict[tuple[int, bytes], Effect] = {}
+        self._rows: defaultdict[int, dict[bytes, bytes | None]] = defaultdict(dict)  # by table ID and key
         self._bytes = 0
 
     def apply(self, entries: Iterable[LogEntry]) -> None:
-        for log_index, raft_term, time_ms, payload in entries:
-            effects = decode_stored(payload).effects if payload else []
-            if self._table_ids is not None:
-                effects = [effect for effect in effects if self._is_selected(effect)]
-            if all(map(SingleRowEffect.includes, effects)):
-                for effect in cast("list[RawEffect]", effects):
-                    self._rows[effect[1], effect[2]] = effect
-                self._bytes += len(payload)
-            else:
+        tables, table_ids = self._rows, self._table_ids
+        unapplied = dropwhile(lambda entry: entry.log_index <= self.log_index, entries)
+        for taken, _, writes, others in write_batches(unapplied):
+            size = self._bytes
+            for write in writes if table_ids is None else (one for one in writes if one.table_id in table_ids):
+                rows, key, row = tables[write.table_id], write.key, write.row
+                if old := rows.get(key):
+                    size -= len(old)
+                else:
+                    size += ROW_OVERHEAD_BYTES + len(key)
+                size += len(row or b"")
+                rows[key] = row
+            self._bytes, self.entries = size, self.entries + len(taken)
+            self.log_index, self.raft_term = taken[-1].log_index, taken[-1].raft_term
+            self.time_ms = next((entry.time_ms for entry in reversed(taken) if entry.time_ms), self.time_ms)
+            if effects := others if table_ids is None else list(filter(self._is_selected, others)):
+                self._apply_alone(effects)
+            if self._bytes >= MERGED_BYTES:
                 self._apply_merged()
-                self._apply(log_index, effects)
-            self.log_index, self.raft_term, self.time_ms = log_index, raft_term, time_ms or self.time_ms
-            self.entries += 1
-            if len(self._rows) >= MERGED_ROWS or self._bytes >= MERGED_BYTES:
-                self._apply_merged()
+            self._report()
         self._apply_merged()
+        self._machine.skip_to(self.log_index)
+        self._write()
 
     def _is_selected(self, effect: RawEffect) -> bool:
         assert self._table_ids is not None
         return effect[1] in self._table_ids if effect[0] in RowEffect.kinds else not self._only_rows
 
-    def _apply_merged(self) -> None:
-        rows, self._rows, self._bytes = self._rows, {}, 0
-        self._apply(self.log_index, [rows[key] for key in sorted(rows)])
-        self._progress("log", self.log_index - self._first_index, self._total)
-
-    def _apply(self, log_index: int, effects: list[Effect]) -> None:
-        """Applies `effects` as the entry `log_index`, treating earlier unapplied entries as empty."""
-        machine = self._machine
+    def _apply_alone(self, effects: list[Effect]) -> None:
+        """Applies the entry `log_index`."""
+        if not all(map(SystemEffect.includes, effects)):
+            self._apply_merged()
         if self._changed is not None:
             self._changed.add_effects(effects)
-        entries = [(index, b"") for index in range(machine.applied_index + 1, log_index)]
-        if log_index > machine.applied_index:
-            entries.append((log_index, MERGED))
-            machine.note_proposed(log_index, MERGED, (0, effects))
-        outlasting_stalls(partial(machine.apply, entries))
+        self._machine.skip_to(self.log_index - 1)
+        self._write((self.log_index, encode(effects, self.time_ms)))
+
+    def _apply_merged(self) -> None:
+        count = min(STEP_ROWS, 1 + PART_BYTES * sum(map(len, self._rows.values())) // (self._bytes or 1))
+        for table_id in sorted(self._rows):
+            rows = self._rows.pop(table_id)
+            if self._changed is not None:
+                self._changed.add(table_id, rows)
+            keys = sorted(rows)
+            for start in range(0, len(keys), count):
+                step = keys[start : start + count]
+                self._machine.stage_merged(table_id, step, list(map(rows.pop, step)))
+                self._write()
+                self._report()
+        self._bytes = 0
+
+    def _write(self, *entries: tuple[int, bytes]) -> None:
+        """Writes what the machine has staged, and then applies the entries."""
+        outlasting_stalls(partial(self._machine.apply, entries))
+
+    def _report(self) -> None:
+        self._progress("log", self.log_index - self._first_index, self._total)
 
 
 def _validate_rows(folder: Path, chosen: TableSubset, progress: Progress) -> None:

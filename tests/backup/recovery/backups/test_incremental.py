@@ -13,7 +13,6 @@ from rewinddb.backup.images.expire import delete_image
 from rewinddb.backup.images.table_reader import find_rows
 from rewinddb.backup.recovery.backups import incremental, log_changes
 from rewinddb.backup.recovery.checks.verify import FILES, ROWS, verify
-from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.vaults.format.sealing import Keyring, new_key
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_contents, list_segments, manifest_name
@@ -43,7 +42,8 @@ def test_chains_equal_the_model(vault, tmp_path, monkeypatch, seed, selection):
     """Tables are created, dropped, renamed and moved, and rows are deleted and written packed."""
     monkeypatch.setattr(capture_changes, "BLOCK_BYTES", 100)
     monkeypatch.setattr(capture_tables, "BLOCK_BYTES", 100)
-    monkeypatch.setattr(incremental, "KeySorter", lambda folder: KeySorter(folder, 10_000))
+    monkeypatch.setattr("rewinddb.backup.recovery.reading.write_batches.BATCH_BYTES", 100)
+    monkeypatch.setattr(log_changes, "PARTITION_BYTES", 64)
     monkeypatch.setattr(log_changes, "RECENT_KEYS", 5)
     with closing(ChainHistory(tmp_path, seed)) as history:
         for _ in range(6):

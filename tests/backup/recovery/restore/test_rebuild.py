@@ -17,22 +17,20 @@ from rewinddb.backup.recovery.reading.target_scan import (
     select_tables,
     touching,
 )
-from rewinddb.backup.recovery.restore.rebuild import LogReplay, RebuildResult, TableSubset, rebuild
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint, plan_restore
 from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
-from rewinddb.model.effect import PUT_ROW, Kind, encode
+from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import FIELD_B, History, random_histories, random_history
 from tests.backup.scripted_history import ScriptedHistory, delete_row, ignore_progress, put_packed, put_row
 from tests.backup.vault_kit import OfflineVault
-from tests.memory_engine import MemoryEngine
 from tests.platforms import open_in
 
 
@@ -193,19 +191,6 @@ def test_damaged_block_leaves_nothing(tmp_path: Path) -> None:
     history.close()
 
 
-def test_replay_batches_are_bounded_by_rows(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Otherwise all changed rows would be held in memory."""
-    monkeypatch.setattr("rewinddb.backup.recovery.restore.rebuild.MERGED_ROWS", 4)
-    machine = Machine(MemoryEngine())
-    table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
-    machine.apply([(1, encode([(int(Kind.CREATE_DATABASE), "d", "shop"), table], 0))])
-    applied: list[int] = []
-    replay = LogReplay(machine, None, 21, lambda _, done, total: applied.append(machine.applied_index))
-    replay.apply((index, 1, index, encode([(PUT_ROW, 1, b"%02d" % index, b"{}")], 0)) for index in range(2, 22))
-    assert applied == [5, 9, 13, 17, 21, 21]
-    assert len(list(machine.store.scan(1))) == 20
-
-
 @pytest.mark.slow
 def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) -> None:
     """Most of the log is about another table, and is not read."""
@@ -230,18 +215,6 @@ def test_catalog_changes_in_otherwise_skipped_log_are_applied(tmp_path: Path) ->
     assert (rebuilt.catalog.tables[3].name, set(rebuilt.catalog.tables[3].indexes)) == ("renamed", {"b"})
     assert rebuilt.entries < history.last_index - BUCKET_ENTRIES
     history.close()
-
-
-def test_replay_batches_are_bounded_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rewinddb.backup.recovery.restore.rebuild.MERGED_BYTES", 2500)
-    machine = Machine(MemoryEngine())
-    table = (int(Kind.CREATE_TABLE), 1, "t1", "d", "orders", "id", {})
-    machine.apply([(1, encode([(int(Kind.CREATE_DATABASE), "d", "shop"), table], 0))])
-    reported: list[tuple[str, int, int]] = []
-    replay = LogReplay(machine, None, 9, lambda *step: reported.append(step))
-    effects = [put_row(1, 1, "9" * 1000), delete_row(1, 2)]
-    replay.apply((index, 1, index, encode(effects, 0)) for index in range(2, 10))
-    assert reported == [("log", 3, 8), ("log", 6, 8), ("log", 8, 8)]
 
 
 def target_of(rebuilt: RebuildResult) -> tuple[int, int, int, int]:

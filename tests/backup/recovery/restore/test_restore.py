@@ -61,7 +61,7 @@ def assert_equals(machine: Machine, model: Model) -> None:
 @pytest.mark.parametrize("seed", range(6))
 def test_sampled_targets_match_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     if seed % 3 == 0:  # apply the rows in several batches, as for a long log
-        monkeypatch.setattr("rewinddb.backup.recovery.restore.rebuild.MERGED_ROWS", 4)
+        monkeypatch.setattr("rewinddb.backup.recovery.restore.rebuild.MERGED_BYTES", 600)
     vault = OfflineVault(f"file://{tmp_path}/vault", keyring=Keyring([new_key()]) if seed % 2 else None)
     history = random_history(tmp_path, vault, seed)
     oldest = min(image.log_index for image in list_contents(vault).images)

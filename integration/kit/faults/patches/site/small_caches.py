@@ -2,6 +2,8 @@
 
 CONSTANTS = {
     "rewinddb.backup.recovery.backups.log_changes": {"RECENT_KEYS": 2},
+    "rewinddb.backup.recovery.reading.write_batches": {"BATCH_BYTES": 1024},
+    "rewinddb.backup.recovery.restore.rebuild": {"MERGED_BYTES": 4096},
     "rewinddb.backup.vaults.archiving.segment_listing": {"CACHE_BYTES": 4096},
     "rewinddb.consensus.logstore": {"DEFAULT_CACHE_BYTES": 8192, "SINGLE_MEMBER_CACHE_BYTES": 4096},
     "rewinddb.proxy.auth": {"_MAX_CACHED_KEYS": 2},
