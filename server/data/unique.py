@@ -226,9 +226,9 @@ class UniqueIndexes:
         table = tables.get(table_id)
         if table is None or not table.options.get(UNIQUE):
             return None
-        leadership = self._leader.leadership
-        known: _PendingKeys | None = leadership.unique_keys.get(table_id)
+        known: _PendingKeys | None = self._leader.leadership.unique_keys.get(table_id)
         if known is None or known.enforced.options is not table.options:
+            leadership = self._leader.leadership
             leadership.unique_keys = {one: kept for one, kept in leadership.unique_keys.items() if one in tables}
             known = leadership.unique_keys[table_id] = _PendingKeys(EnforcedIndexes(table), self._pending)
         return known if known.enforced.indexes else None
