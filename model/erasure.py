@@ -71,7 +71,8 @@ class ErasureList:
     def __init__(self, erasures: Iterable[Erasure]) -> None:
         self._indexes: dict[int, dict[str, dict[str, int]]] = {}  # table ID -> secret -> digest -> log index
         self._last_indexes: dict[int, int] = {}  # by table ID
-        for erasure in sorted(erasures, key=lambda erasure: erasure.log_index):
+        self.erasures = sorted(erasures, key=lambda erasure: erasure.log_index)
+        for erasure in self.erasures:
             for table_id, _ in erasure.tables:
                 by_digest = self._indexes.setdefault(table_id, {}).setdefault(erasure.keys.secret, {})
                 by_digest.update(dict.fromkeys(erasure.keys.digests, erasure.log_index))

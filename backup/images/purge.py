@@ -12,7 +12,7 @@ from typing import Final
 
 from rewinddb.backup.images.expire import retire_images
 from rewinddb.backup.images.integrity import Progress, find_damaged
-from rewinddb.backup.vaults.format.key_filters import FILTERS
+from rewinddb.backup.vaults.format.key_filters import FILTERS, QUERIES_SUFFIX
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, parse_segment_name
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
 from rewinddb.backup.vaults.format.vault_contents import HOLDS, IMAGES, LOG, list_segments, read_manifest, read_segment
@@ -91,7 +91,7 @@ def _older_images(vault: Vault, image: str, log_index: int) -> list[str]:
 
 def _older_filters(vault: Vault, log_index: int) -> Iterator[str]:
     for name, _ in vault.names(FILTERS):
-        segment = parse_segment_name(name.replace(FILTERS, LOG, 1))
+        segment = parse_segment_name(name.replace(FILTERS, LOG, 1).removesuffix(QUERIES_SUFFIX))
         if segment is None or segment.first_index <= log_index:
             yield name
 

@@ -29,7 +29,7 @@ from rewinddb.backup.images.expire import (
 )
 from rewinddb.backup.images.integrity import Progress, find_damaged
 from rewinddb.backup.images.purge import purge_all, purge_before
-from rewinddb.backup.vaults.format.key_filters import filter_name
+from rewinddb.backup.vaults.format.key_filters import filter_name, summary_name
 from rewinddb.backup.vaults.format.manifest import ImageManifest, SliceName
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import VaultUnavailable
@@ -251,7 +251,7 @@ def _delete(predecessors: Predecessors, deletions: Sequence[_Deletion], progress
             delete_image(location, image)
         for done, segment in enumerate(one.segments):
             progress("log", done, len(one.segments))
-            location.delete_many([filter_name(segment), segment.name])
+            location.delete_many([filter_name(segment), summary_name(segment), segment.name])
         if one.last is not None:
             stored = find_image(list_chain(location, one.last), one.last.image)  # the plan has corrected its time
             assert isinstance(stored, ImageManifest)

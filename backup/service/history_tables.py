@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, Final
 
 from msgspec import UNSET
@@ -62,7 +61,6 @@ MAX_FINE_RANGE_MS: Final = 15 * 60_000  # the longest range for which `activity`
 
 
 MAX_WRITES: Final = 1000
-ACTIVITY_FILE: Final = "activity"  # next to the scratch directory, which is emptied at startup
 WRITES_USAGE: Final = (
     "A row of `writes` is read with get([since, until]) or with a third item, such as "
     "{tables: ['db.table'], user: 'anna'}."
@@ -78,7 +76,7 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         return env.fibers.wait(reader.run(request, request.first, request.second))
 
     def activity(env: Env, key: Any) -> object:
-        request = parse_activity_key(key, reader.now_ms(), reader.scratch_dir.parent / ACTIVITY_FILE)
+        request = parse_activity_key(key, reader.now_ms())
         return env.fibers.wait(reader.run(request))
 
     def writes(env: Env, key: Any) -> object:
@@ -184,7 +182,12 @@ def _parse_page(page: dict[str, Any]) -> DiffPage:
     return DiffPage(skip, limit, has_rows)
 
 
-def parse_activity_key(key: Any, now_ms: int, file: Path) -> FindActivity:
+def parse_activity_key(key: Any, now_ms: int) -> FindActivity:
+    whole_days = True
+    if isinstance(key, list) and len(key) == 4 and isinstance(key[3], dict):
+        key, fields = key[:3], RowParser("activity", key[3])
+        whole_days = fields.flag("whole_days", default=True)
+        fields.end()
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
     is_valid = isinstance(key, list) and 2 <= len(key) <= 3 and all(isinstance(end, str) for end in ends)
     step_s = key[2] if is_valid and len(key) == 3 else 60
@@ -199,7 +202,7 @@ def parse_activity_key(key: Any, now_ms: int, file: Path) -> FindActivity:
         raise ReqlOpFailedError("Steps below 60 seconds require a range of up to 15 minutes.")
     if (high - low) // (step_s * 1000) >= MAX_STEPS:
         raise ReqlOpFailedError(f"The range has more than {MAX_STEPS} steps of {step_s} seconds. Use longer steps.")
-    return FindActivity(from_ms=low, to_ms=high, step_ms=step_s * 1000, file=file)
+    return FindActivity(from_ms=low, to_ms=high, step_ms=step_s * 1000, whole_days=whole_days)
 
 
 def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:

@@ -76,7 +76,7 @@ def as_json(value: object) -> Any:
 
 def _run(handler: Callable[..., object], request_type: type, job: Fields, pipe: Any, **typed: Any) -> Any:
     fields = {name: job[name] for name in request_type.__struct_fields__ if name in job}
-    fields |= {name: Path(fields[name]) for name in ("scratch", "folder", "file") if fields.get(name)}
+    fields |= {name: Path(fields[name]) for name in ("scratch", "folder") if fields.get(name)}
     return as_json(handler(request_type(**(fields | typed), source=source_of(job)), pipe or NullPipe()))
 
 
@@ -113,6 +113,7 @@ def find_writes(job: Fields, pipe: Any = None) -> Any:
         job["largest"],
         job["limit"],
         job.get("drops", False),
+        folds=job.get("fold", False),
     )
     return _run(write_search.find_writes, write_search.FindWrites, job, pipe, filter=writes_filter)
 

@@ -12,7 +12,7 @@ from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault, retry
 from rewinddb.backup.recovery.restore.index_build import rebuild_with_indexes
 from rewinddb.backup.vaults.archiving.lease_tokens import LeaseToken
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
-from rewinddb.backup.vaults.format.key_filters import build_filter, filter_name
+from rewinddb.backup.vaults.format.key_filters import build_filters
 from rewinddb.backup.vaults.format.plan import IdleMark
 from rewinddb.backup.vaults.format.vault import LABEL
 from rewinddb.backup.vaults.format.vault_contents import list_contents, mark_name, read_segment
@@ -69,7 +69,8 @@ class Original:
             history.ship(vault)
         add_erasures(vault, [erasure])
         segments = list_contents(vault).segments
-        vault.put(filter_name(segments[1]), build_filter(read_segment(vault, segments[1])))
+        for name, content in build_filters(segments[1], read_segment(vault, segments[1])).items():
+            vault.put(name, content)
         vault.put(mark_name(IdleMark(index, history.time_ms(index))), b"")
         for name in (LeaseToken(1, "a" * 16, 0).name, f"checks/{self.images[0].image}", f"expired/{0:016x}"):
             vault.put(name, b"")

@@ -10,6 +10,7 @@ Memory is bounded whatever the queries wrote: only the current batch of rows is 
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import chain, groupby
 from operator import itemgetter
@@ -38,9 +39,9 @@ from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
 from rewinddb.backup.vaults.format.plan import StopPoint
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import payload_test, rows_of
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect, decode_for_tables, row_changes
+from rewinddb.model.effect import Effect, decode_for_tables, is_packed, row_changes
 from rewinddb.model.effect_types import PutSystem, SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
@@ -73,6 +74,7 @@ class ReadRowHistories(
         scratch: the directory for chunks and sorted runs.
         successors: UUID of a current or replaced table -> ID of the current one.
         done: (table, key) of the last row that was already processed.
+        archived_index: the first entry that any vault may have.
     """
 
     filter: UndoFilter
@@ -80,6 +82,7 @@ class ReadRowHistories(
     successors: dict[str, int] = {}
     done: tuple[int, bytes] | None = None
     selection: WriteSelection = ALL_WRITES
+    archived_index: int = sys.maxsize
 
 
 def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound | ChunkReady, ChunksTaken]) -> None:
@@ -89,7 +92,8 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     request.scratch.mkdir(parents=True, exist_ok=True)
     targets = UndoTargets(request.filter, history.corrections, request.scratch)
     targets.read(spans, last_index, pipe.step)
-    targets.read_surroundings(history.log, last_index)
+    is_whole = bool(history.vaults) or (history.log.ranges.after(0) or 0) <= request.archived_index
+    targets.read_surroundings(history.log, last_index, pipe.step, is_whole=is_whole)
     pipe.send(targets.summary(last_index))
     if not targets.positions:
         return
@@ -170,11 +174,15 @@ def _sort_writes(
     family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
     places = iter(targets.positions)
     following = next(places)
-    only = rows_of(family_of, targets.touched.exact)
+    only, has_key = rows_of(family_of, targets.touched.exact), payload_test(targets.touched.exact)
     for span in spans:
         with rejecting_malformed_effects():
             for log_index, _, _, payload in span.entries(only):
-                effects = decode_for_tables(payload, family_of).effects if payload else ()
+                if log_index % PROGRESS_EVERY == 0:
+                    progress("rows", log_index - first, last - first)
+                if not has_key(payload) and not is_packed(payload):
+                    continue
+                effects = decode_for_tables(payload, family_of).effects
                 reverted = _decode_reverted(effects) if effects else ()
                 rows = row_changes(filter(SingleRowEffect.includes, effects))
                 begin = write_position(log_index, 0)
@@ -187,8 +195,6 @@ def _sort_writes(
                         if reverted:
                             record = d.dumps(reverted[position - begin])
                             sorter.add((family_of[table_id], key, -position, record, table_id, False))
-                if log_index % PROGRESS_EVERY == 0:
-                    progress("rows", log_index - first, last - first)
 
 
 def _histories(

@@ -11,21 +11,23 @@ import sys
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_replacements import TableReplacements
-from rewinddb.backup.recovery.queries.unselected_writes import Boundary, ShapeFilter, UnselectedWrites, find_unselected
+from rewinddb.backup.recovery.queries.unselected_writes import Boundary, ShapeFilter, UnselectedSearch, UnselectedWrites
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY, QueryScan, ScannedEntry
+from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, overlaps
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
+from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, RowFilter
+from rewinddb.backup.vaults.format.row_filter import MAX_HASHES
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
@@ -48,6 +50,9 @@ from rewinddb.model.origin import (
 )
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.messages import Event
+
+if TYPE_CHECKING:
+    from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns
 
 FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
@@ -125,7 +130,7 @@ class WrittenTable(Struct, frozen=True):
 
 
 class UndoneQuery(Struct, frozen=True):
-    """A `QuerySummary` as the field `taken_back` of an undo shows it. Several `addresses` leave `address` empty."""
+    """A `TargetTotals` as the field `taken_back` of an undo shows it. Several `addresses` leave `address` empty."""
 
     query: str
     time: str
@@ -171,7 +176,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
 
 
 @dataclass(slots=True)
-class QuerySummary:
+class TargetTotals:
     """The summary of one query ID, or of all queries of one origin."""
 
     query: str
@@ -206,7 +211,7 @@ class UndoTargets:
         self.touched = TouchedKeys()
         self.tables: dict[int, WrittenTable] = {}
         self.replacements = TableReplacements()
-        self._summaries: dict[Hashable, QuerySummary] = {}
+        self._summaries: dict[Hashable, TargetTotals] = {}
         self._more_queries = 0  # queries beyond MAX_SUMMARIES, which are only counted
         self._filter = undo_filter
         self._corrections = corrections
@@ -228,16 +233,23 @@ class UndoTargets:
         self._similar = ShapeFilter(self._shapes, self.tables, undo_filter.address, undo_filter.keys)
         self._first: tuple[int, int, int] | None = None  # the fields of a `Boundary`
         self._last = (0, 0, 0)
-        self._last_named = max((name.last or name.entry for name in undo_filter.names), default=0)
-        self._passed = self._between = 0  # similar writes since the first target: so far, and up to the last target
+        self._named = self._named_between = 0  # similar writes of selected queries: so far, and up to the last target
+        self._between = 0
         self._before = self._after = NO_WRITES
 
-    def read(self, spans: Iterable[HistorySpan], last_index: int, progress: Progress) -> None:
+    def read(self, spans: Sequence[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
-        only = RowFilter(self._may_have_targets, with_origins=True)
+        begin = max(first, spans[0].base.log_index)
         for span in spans:
-            scan = QueryScan(span.base, span.entries(only), origins, self._corrections, first_index=first)
+            entries = SummaryReader(
+                log=span.log,
+                corrections=self._corrections,
+                only=self._may_have_targets,
+                needs=self._may_be_targets,
+                progress=lambda log_index: progress("log", max(log_index - begin, 0), last_index - begin),
+            ).read(span.base.log_index + 1, span.last_index)
+            scan = QueryScan(span.base, entries, origins, self._corrections, first_index=first)
             self.replacements.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:
@@ -245,17 +257,16 @@ class UndoTargets:
                         self.replacements.add_entry(entry, scan.catalog)
                         self._selected.clear()
                     self._match_entry(entry, scan.catalog)
-                    if entry.log_index % PROGRESS_EVERY == 0:
-                        progress("log", entry.log_index - first, last_index - first)
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
 
-    def read_surroundings(self, log: Log, last_index: int) -> None:
-        """Counts the writes of the targets' shapes before and after them."""
+    def read_surroundings(self, log: Log, last_index: int, progress: Progress, *, is_whole: bool) -> None:
+        """Counts the other writes of the targets' shapes. Unless the log `is_whole`, a vault has older entries."""
         if self._first is not None and self._shapes:
-            ends = Boundary(*self._first), Boundary(*self._last)
-            self._before, self._after = find_unselected(log, self._corrections, self._similar, *ends, last_index)
+            search = UnselectedSearch(self._similar, Boundary(*self._first), Boundary(*self._last), self._corrections)
+            self._before, during, self._after = search.read(log, last_index, progress, is_whole=is_whole)
+            self._between = max(during - self._named_between, 0)
 
     def _may_have_targets(self, run: KeyFilter) -> bool:
         undo_filter = self._filter
@@ -264,7 +275,26 @@ class UndoTargets:
                 name.entry <= run.last_index and run.oldest_query <= (name.last or name.entry)
                 for name in undo_filter.names
             )
-        return bool(self._corrections) or (undo_filter.from_ms <= run.max_ms and run.min_ms <= undo_filter.to_ms)
+        return overlaps(run, undo_filter.from_ms, undo_filter.to_ms, self._corrections)
+
+    def _may_be_targets(self, columns: QueryColumns) -> Column:
+        """Marks the summarized queries that `_matching_ids` may select."""
+        undo_filter = self._filter
+        if not undo_filter.names:
+            client = undo_filter.user, undo_filter.address
+            is_of_client = columns.has_origin(lambda origin: attribute(origin, *client) is Attribution.MATCH)
+            return is_of_client & columns.during(undo_filter.from_ms, undo_filter.to_ms)
+        began, is_marked = columns.first_entry, columns.began_in([name.entry for name in undo_filter.names])
+        for name in self._ranges:
+            is_covered = (began >= name.entry) & (began <= name.last)
+            firsts = columns[(began == name.entry) & columns.is_query].records()
+            origins = [one.origin for one in firsts if one.query[:2] == name[:2]]
+            known: set[Hashable] = {*origins, *(one.shape for one in origins if name.has_all_addresses)}
+            known |= {self._origins[name]} if name in self._origins else set()
+            if known and is_covered.any():  # otherwise the origin is in an unsummarized entry
+                is_covered &= columns.has_origin(partial(_is_among, known))
+            is_marked |= is_covered
+        return is_marked
 
     def summary(self, last_index: int) -> TargetsFound:
         summaries = list(self._summaries.values())
@@ -289,8 +319,6 @@ class UndoTargets:
         parts, time_ms = entry.queries, entry.time_ms
         matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
-            if self._shapes and entry.log_index <= self._last_named:
-                self._passed += sum(map(self._similar.count, parts))
             return
         position = write_position(entry.log_index, 0)
         for number, (part, names) in enumerate(zip(parts, matches, strict=True)):
@@ -300,7 +328,6 @@ class UndoTargets:
                     rows.append((position, effect))
                 position += 1
             if not names:
-                self._passed += self._similar.count(part)
                 continue
             if self._filter.owner is not None:
                 self._check_owner(part)
@@ -310,6 +337,7 @@ class UndoTargets:
                     self._packed.update(names)
             if self._is_narrowed and not self._is_within(part, entry, catalog):
                 self._with_rows.update(names if rows else ())
+                self._named += self._similar.count(part)
                 continue
             targeted: dict[int, SingleRowEffect] = {}
             for name in names:
@@ -326,11 +354,12 @@ class UndoTargets:
                 )
                 if targeted and not self._filter.names:
                     self._divided.add(part.query)
-            if targeted:
-                self._last, self._between = (entry.log_index, number, time_ms), self._passed
-                self._first = self._first or self._last
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
+            self._named += self._similar.count(part)
+            if targeted:
+                self._last, self._named_between = (entry.log_index, number, time_ms), self._named
+                self._first = self._first or self._last
             if displayed(part.origin).user == EXPIRY_USER:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
 
@@ -441,7 +470,7 @@ class UndoTargets:
                 self._more_queries += 1
                 return
             query = str(name if isinstance(name, QueryId) else part.query)
-            summary = self._summaries[name] = QuerySummary(query, part.origin, time_ms, part.query)
+            summary = self._summaries[name] = TargetTotals(query, part.origin, time_ms, part.query)
             if isinstance(part.origin, Origin) and all(part.origin.shape):
                 self._shapes.add(part.origin.shape)
         summary.last_ms = time_ms
@@ -470,6 +499,10 @@ class UndoTargets:
         return NotInLog(
             f"Query {name} was not found in the log.", "`rewinddb writes` lists the queries that can be undone."
         )
+
+
+def _is_among(origins_and_shapes: set[Hashable], origin: Origin) -> bool:
+    return origin in origins_and_shapes or origin.shape in origins_and_shapes
 
 
 def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:

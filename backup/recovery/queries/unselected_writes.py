@@ -2,21 +2,23 @@
 
 An operator who undoes a bad release has to guess when it began and ended. Writes of the same *shape*, meaning the same
 user and query text, before or after the selection show that the release began earlier or is still running.
-
-The search works outwards from the selection, and back from the end of the log. Its effort is limited in proportion to
-the selection, so the result says how far it got.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection, Sequence
+import sys
+from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
@@ -27,20 +29,18 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import Origin, OriginReader, QueryEffects
 
+if TYPE_CHECKING:
+    from rewinddb.backup.recovery.reading.query_columns import QueryColumns
+
 logger = logging.getLogger("rewinddb.backup")
 
-ENTRY_COST: Final = 2048  # effort is measured in bytes read; this is added for each entry
-EFFECT_COST: Final = 4 * ENTRY_COST  # for each effect that has to be decoded
-MIN_BUDGET: Final = 12 << 20  # for each direction
-FIRST_BLOCK_ENTRIES: Final = 64
-BLOCK_GROWTH: Final = 32
 MAX_TEXTS: Final = 50  # with more shapes, entries are preselected by the names of their users
 
 
 class UnselectedWrites(Struct, frozen=True, kw_only=True):
     """The row writes on one side of a selection, from `time` to `until`.
 
-    If the search ended early, `searched_to` is the time that it reached, and there may be more.
+    If some of the history could not be read, the count is complete only as far as the time `searched_to`.
     """
 
     rows: int
@@ -58,13 +58,11 @@ class ShapeFilter:
     address: str | None
     keys: Collection[bytes]
 
+    def has_origin(self, origin: Origin) -> bool:
+        return origin.shape in self.shapes and self.address in (None, origin.address)
+
     def count(self, part: QueryEffects) -> int:
-        origin = part.origin
-        if (
-            not isinstance(origin, Origin)
-            or origin.shape not in self.shapes
-            or self.address not in (None, origin.address)
-        ):
+        if not isinstance(part.origin, Origin) or not self.has_origin(part.origin):
             return 0
         return sum(
             one.table_id in self.table_ids and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
@@ -81,87 +79,94 @@ class Boundary:
     time_ms: int
 
 
-def find_unselected(
-    log: Log, corrections: Sequence[SkewedRange], shapes: ShapeFilter, first: Boundary, last: Boundary, last_index: int
-) -> tuple[UnselectedWrites, UnselectedWrites]:
-    """Returns the writes before `first`, and those after `last` up to the entry `last_index`."""
-    budget = MIN_BUDGET + (last.log_index - first.log_index) * ENTRY_COST
-    oldest = max(low for low, _ in log.ranges if low <= first.log_index)
-    before, after = (_Search(log, corrections, shapes, one, step) for one, step in ((first, -1), (last, 1)))
-    earlier, since_ms = before.read(range(first.log_index, oldest - 1, -1), budget)
-    later, until_ms = after.read(range(last.log_index, last_index + 1), budget // 2)
-    later, _ = after.read(range(last_index, max(later.start - 1, after.last_counted), -1), budget // 2)
-    return before.result(since_ms if earlier else None), after.result(until_ms if later else None)
+@dataclass(slots=True)
+class _Tally:
+    rows: int = 0
+    first_ms: int = sys.maxsize
+    last_ms: int = 0
+    searched_ms: int | None = None
+
+    def add(self, rows: int, first_ms: int, last_ms: int) -> None:
+        self.rows += rows
+        self.first_ms, self.last_ms = min(self.first_ms, first_ms), max(self.last_ms, last_ms)
+
+    def result(self) -> UnselectedWrites:
+        time, until = map(format_time, (self.first_ms, self.last_ms)) if self.rows else (None, None)
+        searched_to = None if self.searched_ms is None else format_time(self.searched_ms)
+        return UnselectedWrites(rows=self.rows, time=time, until=until, searched_to=searched_to)
 
 
-class _Search:
-    """Counts the writes on one side of a boundary: before it if `side` is -1, and after it if that is 1."""
+class UnselectedSearch:
+    """Counts the writes that `shapes` recognizes before, during and after the selection from `first` to `last`."""
 
     def __init__(
-        self, log: Log, corrections: Sequence[SkewedRange], shapes: ShapeFilter, boundary: Boundary, side: int
+        self, shapes: ShapeFilter, first: Boundary, last: Boundary, corrections: Sequence[SkewedRange]
     ) -> None:
-        self._log = log
-        self._corrections = corrections
         self._shapes = shapes
-        self._boundary = boundary
-        self._side = side
-        self._only = rows_of(shapes.table_ids, shapes.keys or None)
+        self._first, self._last = first, last
+        self._corrections = corrections
+        self._before, self._during, self._after = _Tally(), _Tally(), _Tally()
         # An entry spells out the origins of its writes, so most entries need no decoding.
         self._words = {(text if len(shapes.shapes) <= MAX_TEXTS else user).encode() for user, text in shapes.shapes}
-        self.last_counted = 0  # a log index
-        self._rows = 0
-        self._times_ms: tuple[int, ...] = ()  # of the first and the last write found
 
-    def read(self, indexes: range, budget: int) -> tuple[range, int]:
-        """Reads blocks of entries until the budget is spent. Returns the unread entries and the time reached."""
-        size, reached_ms = FIRST_BLOCK_ENTRIES, self._boundary.time_ms
-        while indexes and size > 0:
-            block = indexes[:size]
-            try:
-                with rejecting_malformed_effects():
-                    cost, times_ms = self._read_block(*sorted((block[0], block[-1])), budget=budget)
-            except RewindError as error:  # the undo does not need these entries, and reports them as not searched
-                logger.warning("an undo could not search the log around its writes: %s", error)
-                break
-            if cost > budget:
-                break
-            reached_ms = (min if self._side < 0 else max)([reached_ms, *times_ms])
-            indexes, budget = indexes[size:], budget - cost
-            affordable = size * budget * 3 // (4 * max(cost, 1))
-            size = min(size * BLOCK_GROWTH, affordable) if affordable >= min(size // 2, len(indexes)) else 0
-        return indexes, reached_ms
+    def read(
+        self, log: Log, last_index: int, progress: Progress, *, is_whole: bool
+    ) -> tuple[UnselectedWrites, int, UnselectedWrites]:
+        """Searches the log up to an entry. Unless it `is_whole`, the history has older entries."""
+        shapes, first, last = self._shapes, self._first, self._last
+        earlier = list(log.ranges.between(0, first.log_index - 1))
+        oldest = earlier[0][0] if earlier else first.log_index
+        reader = SummaryReader(
+            log=log,
+            corrections=self._corrections,
+            only=rows_of(shapes.table_ids).needs,
+            needs=lambda columns: (columns.log_index == first.log_index) | (columns.log_index == last.log_index),
+            on_records=None if shapes.keys else self._count_records,
+            keys=shapes.keys,
+            has_table=shapes.table_ids.__contains__,
+            progress=lambda log_index: progress("similar", log_index - oldest, last_index - oldest),
+        )
+        if not all([self._count_entries(reader.read(*part)) for part in earlier]):  # noqa: C419  (tries each part)
+            self._before.searched_ms = first.time_ms
+        elif len(earlier) > 1 or not is_whole:
+            self._before.searched_ms = self._start_ms(log)
+        if not self._count_entries(reader.read(first.log_index, last_index)):
+            self._after.searched_ms = last.time_ms
+        return self._before.result(), self._during.rows, self._after.result()
 
-    def result(self, searched_ms: int | None) -> UnselectedWrites:
-        time, until = map(format_time, self._times_ms) if self._rows else (None, None)
-        searched_to = None if searched_ms is None else format_time(searched_ms)
-        return UnselectedWrites(rows=self._rows, time=time, until=until, searched_to=searched_to)
+    def _start_ms(self, log: Log) -> int:
+        """Returns the time from which the log leads to the selection without a gap."""
+        *_, part = log.ranges.between(0, self._first.log_index)
+        with suppress(RewindError):  # it has just expired
+            entry = next(entry for entry in log.read(*part) if entry.payload)
+            return corrected_ms(self._corrections, entry.log_index, entry.time_ms)
+        return self._first.time_ms
 
-    def _read_block(self, first: int, last: int, *, budget: int) -> tuple[int, list[int]]:
-        """Counts the writes in a range of entries. Returns the cost, and the times of the first and last entry.
+    def _count_entries(self, entries: Iterable[LogEntry]) -> bool:
+        """Returns False if not all can be read. The undo itself does not need them."""
+        try:
+            with rejecting_malformed_effects():
+                for log_index, _, time_ms, payload in entries:
+                    if any(map(payload.__contains__, self._words)):
+                        self._count_entry(log_index, corrected_ms(self._corrections, log_index, time_ms), payload)
+        except RewindError as error:
+            logger.warning("an undo could not search the log around its writes: %s", error)
+            return False
+        return True
 
-        The cost exceeds the budget if the range was not read to its end.
-        """
-        cost, oldest, newest = 0, None, None
-        for log_index, _, time_ms, payload in self._log.read(first, last, only=self._only):
-            if cost > budget:
-                break
-            cost += ENTRY_COST + len(payload)
-            if time_ms:
-                newest = log_index, time_ms
-                oldest = oldest or newest
-            for word in self._words:
-                if word in payload:
-                    cost += self._count_entry(log_index, time_ms, payload)
-                    break
-        return cost, [corrected_ms(self._corrections, *end) for end in (oldest, newest) if end]
+    def _count_entry(self, log_index: int, time_ms: int, payload: bytes) -> None:
+        for number, part in enumerate(OriginReader().read(log_index, decode_stored(payload).effects)):
+            if rows := self._shapes.count(part):
+                self._tally(log_index, number).add(rows, time_ms, time_ms)
 
-    def _count_entry(self, log_index: int, time_ms: int, payload: bytes) -> int:
-        """Counts the matching writes of one entry, and returns the cost of decoding it."""
-        self.last_counted = log_index
-        parts = OriginReader().read(log_index, decode_stored(payload).effects)
-        if log_index == self._boundary.log_index:
-            parts = parts[: self._boundary.part] if self._side < 0 else parts[self._boundary.part + 1 :]
-        if rows := sum(map(self._shapes.count, parts)):
-            times_ms = (*self._times_ms, corrected_ms(self._corrections, log_index, time_ms))
-            self._rows, self._times_ms = self._rows + rows, (min(times_ms), max(times_ms))
-        return EFFECT_COST * sum(len(part.effects) for part in parts)
+    def _count_records(self, columns: QueryColumns) -> None:
+        """The boundaries are read as entries, so these records are all on one side of each."""
+        columns = columns[columns.has_origin(self._shapes.has_origin)]
+        rows = columns.by_pattern(lambda pattern: pattern.rows(self._shapes.table_ids.__contains__))
+        if len(times := columns.time_ms[rows > 0]):
+            self._tally(int(columns.log_index[0]), 0).add(int(rows.sum()), int(times.min()), int(times.max()))
+
+    def _tally(self, log_index: int, part: int) -> _Tally:
+        if (log_index, part) < (self._first.log_index, self._first.part):
+            return self._before
+        return self._after if (log_index, part) > (self._last.log_index, self._last.part) else self._during

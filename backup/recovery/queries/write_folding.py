@@ -35,6 +35,7 @@ class ShapeTotals:
     addresses: set[str] = field(default_factory=set)
     largest: QueryId = NO_QUERY
     largest_rows: int = 0
+    largest_index: int = 0  # the entry in which it reached that size
 
 
 @dataclass(slots=True)
@@ -106,12 +107,22 @@ class FoldingGrouper(WriteGrouper):
             folded.query = query
             folded.queries += 1
             folded.is_truncated |= bool(self._dropped)  # its earlier writes may be on a dropped group
-        elif not earlier_rows and query.entry > self._forgotten_index:
+        elif not earlier_rows and (query.entry > self._forgotten_index or query.entry == log_index):
             folded.queries += 1
         counted = folded.rows
         folded.count(log_index, time_ms, rows, ())
         self._record_query(shape.totals, query, origin, log_index, earlier_rows + folded.rows - counted)
         return folded
+
+    def note_size(self, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
+        if (shape := self._shapes.get(origin.shape)) is not None:
+            self._record_query(shape.totals, query, origin, log_index, rows)
+
+    def is_folded(self, origin: Origin) -> bool:
+        return origin.shape in self._shapes and self._shapes[origin.shape].folded is not None
+
+    def may_omit(self, groups: int) -> bool:
+        return False
 
     def truncate(self, query: QueryId, origin: Origin) -> None:
         super().truncate(query, origin)
@@ -131,10 +142,10 @@ class FoldingGrouper(WriteGrouper):
         """Updates a shape's addresses and largest query. `rows` counts all that the query has written so far."""
         if len(self._recent_rows) >= MAX_RECENT_QUERIES:
             self._recent_rows = dict(nlargest(MAX_RECENT_QUERIES // 20, self._recent_rows.items(), key=itemgetter(1)))
-            self._forgotten_index = log_index
+            self._forgotten_index = max(self._forgotten_index, log_index)
         self._recent_rows[query] = rows
-        if rows > totals.largest_rows:
-            totals.largest, totals.largest_rows = query, rows
+        if (-rows, log_index, query) < (-totals.largest_rows, totals.largest_index, totals.largest):
+            totals.largest, totals.largest_rows, totals.largest_index = query, rows, log_index
         if origin.address not in totals.addresses and (self._addresses < MAX_ADDRESSES or len(totals.addresses) < 2):
             totals.addresses.add(origin.address)
             self._addresses += 1

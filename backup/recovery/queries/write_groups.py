@@ -9,7 +9,7 @@ Memory is bounded: beyond the requested number of groups, the lowest-ranking one
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import chain
@@ -82,7 +82,8 @@ class WriteGroup:
         self, log_index: int, time_ms: int, rows: Mapping[int, Sequence[int]], changes: Sequence[CatalogChange]
     ) -> None:
         """Adds what one of its queries did in an entry."""
-        self.last_index, self.last_ms = log_index, time_ms
+        if log_index >= self.last_index:  # the series of a folded group overlap
+            self.last_index, self.last_ms = log_index, time_ms
         for change in changes[: MAX_CHANGES - len(self.changes)]:
             self.changes[*change[:3], log_index if change.change == DROPPED else 0] = log_index, change
         for table_id, counts in rows.items():
@@ -96,7 +97,9 @@ class WriteGrouper:
     """Builds the groups. `limit` is the number requested; `largest` ranks them by rows instead of time."""
 
     def __init__(self, limit: int, largest: bool) -> None:
-        self._limit = limit
+        self.limit = limit
+        self.is_by_size = largest
+        self._rank: Callable[[WriteGroup], tuple[Any, ...]]
         self._rank = attrgetter("rows", "first_ms") if largest else attrgetter("first_ms", "query")
         self._by_origin: dict[Origin, list[WriteGroup]] = {}  # sorted by first query
         self._open: dict[Origin, WriteGroup] = {}  # the group that the origin's next query may join
@@ -154,6 +157,26 @@ class WriteGrouper:
                 self._uncounted.clear()
             self._uncounted[query] = None
 
+    def note_size(self, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
+        """Records how many rows a query has written up to an entry. Only folding needs that."""
+
+    def is_folded(self, origin: Origin) -> bool:
+        return False
+
+    def close(self, origin: Origin) -> None:
+        """Lets the origin's next query begin a group."""
+        self._open.pop(origin, None)
+
+    def may_omit(self, groups: int) -> bool:
+        """Whether so many new groups need not all be added, because `trim` would drop most."""
+        return groups > 2 * self.limit + MAX_ACTIVE
+
+    def omit(self, groups: int) -> None:
+        """Counts groups that are not listed. The order of the others must not depend on which these were."""
+        self._dropped += groups
+        if groups and self.is_by_size:
+            self._rank = attrgetter("rows", "first_ms", "query")
+
     def truncate(self, query: QueryId, origin: Origin) -> None:
         """Records a write after the requested time range."""
         if (group := self._covering(query, origin)) is not None:
@@ -166,25 +189,26 @@ class WriteGrouper:
 
     def trim(self) -> None:
         """Drops groups if there are too many. To be called between entries."""
-        if self._count > 2 * self._limit + MAX_ACTIVE:
+        if self._count > 2 * self.limit + MAX_ACTIVE:
             self._drop_groups()
 
     def _drop_groups(self) -> None:
         groups = list(chain(*self._by_origin.values()))
+        self.omit(self._count)
         active = sorted(groups, key=attrgetter("last_index"), reverse=True)[: MAX_ACTIVE // 2]
-        kept = set(map(id, (*sorted(groups, key=self._rank, reverse=True)[: self._limit], *active)))
+        kept = set(map(id, (*sorted(groups, key=self._rank, reverse=True)[: self.limit], *active)))
         remaining = (
             [group for group in origin_groups if id(group) in kept] for origin_groups in self._by_origin.values()
         )
         self._by_origin = {origin_groups[0].origin: origin_groups for origin_groups in remaining if origin_groups}
         self._open = {origin: group for origin, group in self._open.items() if id(group) in kept}
-        self._dropped += self._count - len(kept)
+        self._dropped -= len(kept)
         self._count = len(kept)
 
     def ranked(self) -> tuple[list[WriteGroup], int]:
         """Returns the requested groups and the number of further ones."""
         groups = sorted(chain(*self._by_origin.values()), key=self._rank, reverse=True)
-        return groups[: self._limit], self._dropped + max(len(groups) - self._limit, 0)
+        return groups[: self.limit], self._dropped + max(len(groups) - self.limit, 0)
 
     def _covering(self, query: QueryId, origin: Origin) -> WriteGroup | None:
         groups = self._by_origin.get(origin)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import sys
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import chain, islice
-from typing import Final
+from itertools import chain, takewhile
+from typing import TYPE_CHECKING, Final
 
 from msgspec import UNSET, Struct, UnsetType, structs
 
@@ -19,26 +19,26 @@ from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import (
-    PROGRESS_EVERY,
     QueryScan,
     ScannedEntry,
     count_rows,
+    overlaps,
     total_rows,
 )
 from rewinddb.backup.recovery.reading.sources import HistorySpan
-from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target, resolve_stop, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
-from rewinddb.model.clock_steps import SkewedRange, corrected_ms
-from rewinddb.model.effect import Effect, has_row_effects, written_tables
+from rewinddb.model.clock_steps import SkewedRange
+from rewinddb.model.effect import Effect, written_tables
 from rewinddb.model.effect_types import AlterTable, CreateTable, PutRows, RenameDatabase, SingleRowEffect, named
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import (
     UNMARKED,
-    WINDOW_BYTES,
     WINDOW_ENTRIES,
     Attribution,
     Origin,
@@ -53,6 +53,10 @@ from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
 from rewinddb.server.jobs.pipe import SimplePipe
+
+if TYPE_CHECKING:
+    from rewinddb.backup.recovery.queries.write_series import SeriesCounter
+    from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns
 
 LOOKAHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
 
@@ -89,6 +93,10 @@ class WritesFilter:
     after_index: int = 0
     last_index: int = sys.maxsize
     folds: bool = False
+
+    @property
+    def hides_rows(self) -> bool:
+        return bool(self.tables) or self.key is not None or self.readable is not None
 
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
@@ -164,11 +172,11 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
     spans = history.spans(start)
     if first := spans[0].base.log_index:
         spans = history.spans_with_origins(first)
-    found = WriteSearch(writes_filter, history.corrections)
+    found = WriteSearch(writes_filter, history.corrections, first - WINDOW_ENTRIES)
     found.read(spans, pipe.step)
     if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
         writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
-        found = WriteSearch(writes_filter, history.corrections)
+        found = WriteSearch(writes_filter, history.corrections, first - WINDOW_ENTRIES)
         found.read(spans, pipe.step)
     if not spans[0].base.knows_tables and (unknown := found.unknown_table()):
         raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
@@ -180,15 +188,20 @@ def describe_name(name: TableName) -> str:
 
 
 class WriteSearch:
-    """Reads the log, and keeps what matches the filter."""
+    """Reads the log, and keeps what matches the filter. Rows before `first_index` matter only within its period."""
 
-    def __init__(self, writes_filter: WritesFilter, corrections: Sequence[SkewedRange] = ()) -> None:
+    def __init__(
+        self, writes_filter: WritesFilter, corrections: Sequence[SkewedRange] = (), first_index: int = 0
+    ) -> None:
+        self._first_index = first_index
         self._filter = writes_filter
         self._corrections = corrections
         self._origins = OriginReader()
         limit = writes_filter.limit
         self._groups = FoldingGrouper(limit) if writes_filter.folds else WriteGrouper(limit, writes_filter.largest)
-        self._since_index = 0  # the first entry in the requested time range
+        self._series: SeriesCounter | None = None
+        self._since_index = sys.maxsize  # the first entry in the requested time range
+        self._end_index = sys.maxsize  # the first one after it, once that is known
         self._complete_since_ms = 0  # the time since which the log has no gap
         self._names: dict[int, TableName] = {}  # each table's last name
         self._selected_names: Counter[TableName | None] = Counter()  # of those in `table_uuids`
@@ -212,7 +225,16 @@ class WriteSearch:
             if not span.is_contiguous and not is_over and is_needed:
                 self._complete_since_ms = span.base.time_ms
             span = span.with_known_tables(ended)
-            entries = self._skip_old_rows(span.entries())
+            entries = SummaryReader(
+                log=span.log,
+                corrections=self._corrections,
+                only=self._needs_run,
+                needs=self._follows_period,
+                on_records=self._process_records,
+                keys=() if self._filter.key is None else (self._filter.key,),
+                has_table=self._is_named,
+                progress=lambda log_index: progress("log", log_index - first, last - first),
+            ).read(span.base.log_index + 1, span.last_index)
             scan = QueryScan(span.base, entries, self._origins, self._corrections, describe_changes=True)
             self._record_names(scan.catalog)
             scanned = iter(scan)
@@ -222,12 +244,11 @@ class WriteSearch:
                         self._record_names(scan.catalog, _renamed_by(entry.catalog_effects, scan.catalog))
                     if entry.time_ms > self._filter.to_ms or entry.log_index > self._filter.last_index:
                         if not is_over:
+                            self._end_index = entry.log_index
                             self._read_ahead(chain((entry,), scanned), last)
-                        is_over = True
+                        is_over, self._end_index = True, sys.maxsize
                         break
                     self._process_entry(entry)
-                    if entry.log_index % PROGRESS_EVERY == 0:
-                        progress("log", entry.log_index - first, last - first)
             ended = scan.catalog
 
     def report(self) -> WritesReport:
@@ -279,26 +300,34 @@ class WriteSearch:
         known = set(self._names.values())
         return next((name for name in self._filter.tables if name.table and name not in known), None)
 
-    def _skip_old_rows(self, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:
-        """Yields the entries, with row payloads emptied in those too old to define the origins of later queries."""
-        window: deque[LogEntry] = deque()
-        size = 0
-        entries = iter(entries)
-        for entry in entries:
-            window.append(entry)
-            size += len(entry.payload)
-            if (
-                corrected_ms(self._corrections, entry.log_index, entry.time_ms) >= self._filter.from_ms
-                and entry.log_index > self._filter.after_index
-                and entry.payload
-            ):
-                break
-            while len(window) > WINDOW_ENTRIES or (size > WINDOW_BYTES and len(window) > 1):
-                old = window.popleft()
-                size -= len(old.payload)
-                yield LogEntry(*old[:3], b"") if old.payload and has_row_effects(old.payload) else old
-        yield from window
-        yield from entries
+    def _needs_run(self, run: KeyFilter) -> bool:
+        return run.last_index >= self._first_index or (
+            run.last_index > self._filter.after_index
+            and overlaps(run, self._filter.from_ms, sys.maxsize, self._corrections)
+        )
+
+    def _follows_period(self, columns: QueryColumns) -> Column:
+        """Marks the entries that `_read_ahead` needs."""
+        is_later = (columns.time_ms > self._filter.to_ms) | (columns.log_index > self._filter.last_index)
+        self._end_index = int(columns.log_index[is_later].min(initial=self._end_index))
+        return (columns.log_index >= self._end_index) & (columns.log_index - LOOKAHEAD_ENTRIES <= self._end_index)
+
+    def _process_records(self, columns: QueryColumns) -> None:
+        """Does for summarized queries what `_process_entry` does."""
+        from rewinddb.backup.recovery.queries.write_series import SeriesCounter  # imports NumPy
+
+        writes_filter, columns = self._filter, columns.between(0, self._end_index - 1)
+        without_user = columns.has_origin(lambda origin: not origin.user) & (columns.log_index >= self._first_index)
+        for record in columns[without_user].last_of_each().records():
+            self._record_bulk_writer(columns.part(record))
+        columns = columns[(columns.time_ms >= writes_filter.from_ms) & (columns.log_index > writes_filter.after_index)]
+        self._since_index = int(columns.log_index.min(initial=self._since_index))
+        if (client := (writes_filter.user, writes_filter.address)) != (None, None):
+            columns = columns[columns.has_origin(lambda origin: attribute(origin, *client) is Attribution.MATCH)]
+        self._series = self._series or SeriesCounter(
+            self._groups, self._count_rows, is_each=writes_filter.is_each, hides=writes_filter.hides_rows
+        )
+        self._series.add(columns, self._since_index)
 
     def _record_names(self, catalog: Catalog, tables: Iterable[Table] | None = None) -> None:
         """Records the current names of some tables, or of all."""
@@ -317,7 +346,7 @@ class WriteSearch:
 
     def _process_entry(self, entry: ScannedEntry) -> None:
         is_within = entry.time_ms >= self._filter.from_ms and entry.log_index > self._filter.after_index
-        if is_within and not self._since_index:
+        if is_within and entry.log_index < self._since_index:
             self._since_index = entry.log_index
         for part in entry.queries:
             form = QueryForm.ONE_ROW if len(part.effects) == 1 else QueryForm.MANY_ROWS
@@ -325,7 +354,7 @@ class WriteSearch:
                 query, origin = self._bulk.get(packed.table_id, (None, UNMARKED))
                 part = part._replace(query=query or part.query, origin=origin)
                 form = QueryForm.PACKED if query is None else QueryForm.ALONE
-            elif entry.catalog_effects or not displayed(part.origin).user:
+            elif entry.catalog_effects or (not displayed(part.origin).user and entry.log_index >= self._first_index):
                 self._record_bulk_writer(part)
             if not is_within:
                 continue
@@ -333,15 +362,15 @@ class WriteSearch:
             if attribution is Attribution.MATCH:
                 is_alone = self._filter.is_each or entry.catalog_effects or isinstance(part.origin, UnknownOrigin)
                 self._count_query(part, entry, QueryForm.ALONE if is_alone else form)
-            elif attribution is Attribution.UNKNOWN and not self._filter.only_drops:
-                self._unknown_origin += sum(map(sum, count_rows(part, self._has_table, self._filter.key).values()))
+            elif attribution is Attribution.UNKNOWN:
+                self._unknown_origin += sum(map(sum, self._count_rows(part).values()))
         self._groups.trim()
 
     def _read_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
         """Marks the groups whose queries wrote after the time range; all of them if too much log follows to check."""
         reached = 0
         with suppress(RewindError):  # the listing needs none of these entries, so damage only makes it conservative
-            for entry in islice(later, LOOKAHEAD_ENTRIES):
+            for entry in takewhile(lambda one: one.log_index - LOOKAHEAD_ENTRIES < self._end_index, later):
                 for part in entry.queries:
                     self._groups.truncate(part.query, displayed(part.origin))
                 reached = entry.log_index
@@ -358,31 +387,36 @@ class WriteSearch:
     def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryForm) -> None:
         """Counts what a query did in an entry."""
         writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
-        counts = {} if writes_filter.only_drops else count_rows(part, self._has_table, writes_filter.key)
-        origin = displayed(part.origin)
+        counts, origin = self._count_rows(part), displayed(part.origin)
+        if self._series is not None and part.query.entry < log_index:
+            self._series.recall(part.query, origin)
         listed = [change for change in entry.changes if self._is_listed(change, origin)]
         if counts or listed:
             group = self._groups.add(part.query, origin, form, log_index, time_ms, counts, listed)
             group.is_truncated |= part.query.entry < self._since_index
-        if writes_filter.tables or writes_filter.key is not None or writes_filter.readable is not None:
+        if writes_filter.hides_rows:
             rows = sum(map(SingleRowEffect.includes, part.effects))
             if sum(map(sum, counts.values())) < rows:
                 self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
 
+    def _count_rows(self, part: QueryEffects) -> dict[int, list[int]]:
+        return {} if self._filter.only_drops else count_rows(part, self._has_table, self._filter.key)
+
+    def _is_named(self, table_id: int) -> bool:
+        writes_filter, name = self._filter, self._names.get(table_id)
+        return (
+            not writes_filter.tables
+            or self._uuids.get(table_id) in writes_filter.table_uuids
+            or (name is not None and writes_filter.has_table(name))
+        )
+
     def _has_table(self, table_id: int) -> bool:
         if (cached := self._listed_tables.get(table_id)) is not None:
             return cached
-        writes_filter, name, uuid = self._filter, self._names.get(table_id), self._uuids.get(table_id)
-        is_named = (
-            not writes_filter.tables
-            or uuid in writes_filter.table_uuids
-            or (name is not None and writes_filter.has_table(name))
-        )
-        if not is_named and name is not None:
+        is_named, readable = self._is_named(table_id), self._filter.readable
+        if not is_named and table_id in self._names:
             self._hidden_by_name.add(table_id)
-        self._listed_tables[table_id] = has = is_named and (
-            writes_filter.readable is None or uuid in writes_filter.readable
-        )
+        self._listed_tables[table_id] = has = is_named and (readable is None or self._uuids.get(table_id) in readable)
         return has
 
     def _is_listed(self, change: CatalogChange, origin: Origin) -> bool:

@@ -6,9 +6,9 @@ A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Final
 
@@ -16,13 +16,14 @@ from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents
+from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents, payload_row_changes
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
-from rewinddb.model.erasure import HIDDEN_KEY, ErasureList
-from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.erasure import HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
@@ -36,7 +37,34 @@ PROGRESS_ROWS: Final = 100_000
 
 def hide_in_log(erased: ErasureList, log: Log) -> Log:
     """Returns a log without the erased rows. It raises UnfitArchive for an entry that cannot be decoded."""
-    return TransformedLog(log, partial(hide_in_entries, erased)) if erased.last_index else log
+    return _ErasedLog(log, erased) if erased.last_index else log
+
+
+class _ErasedLog(TransformedLog):
+    def __init__(self, log: Log, erased: ErasureList) -> None:
+        super().__init__(log, partial(hide_in_entries, erased))
+        self._erased = erased
+        self._keys_of = cache(self._read_keys)
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        return self._log.summaries(first, last)
+
+    def erased_keys(self, table_id: int, log_index: int) -> Collection[bytes] | None:
+        keys: set[bytes] = set()
+        for erasure in self._erased.erasures:
+            if log_index < erasure.log_index and table_id in dict(erasure.tables):
+                if len(self._keys_of(erasure)) < len(erasure.keys.digests):
+                    return None
+                keys |= self._keys_of(erasure)
+        return keys
+
+    def _read_keys(self, erasure: Erasure) -> set[bytes]:
+        """The list has only digests, but the erasure's own entry deletes those of its rows that still existed."""
+        with suppress(RewindError):  # then all writes to its tables are read
+            for entry in self._log.read(erasure.log_index, erasure.log_index):
+                changes = payload_row_changes(entry.payload, dict(erasure.tables))
+                return {key for _, key, _ in changes if key in erasure.keys}
+        return set()
 
 
 def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:

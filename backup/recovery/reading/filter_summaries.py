@@ -49,7 +49,7 @@ def summarize(filters: Sequence[KeyFilter]) -> tuple[KeyFilter, list[Bucket], by
     return summary, buckets, content
 
 
-class SummaryFilter(KeyFilter, frozen=True):
+class SummaryFilter(KeyFilter, frozen=True, kw_only=True):
     """A summary with its hashes. `read(offset, size)` reads from the content of the buckets."""
 
     buckets: Sequence[Bucket]

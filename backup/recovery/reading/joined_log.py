@@ -6,8 +6,10 @@ Invariant: entries of different histories are never mixed.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
 
 from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.log_comparison import compare_logs
 from rewinddb.backup.vaults.format.row_filter import RowFilter
@@ -72,6 +74,14 @@ class JoinedLog(Log):
                 done = last
             except (UnfitArchive, VaultUnavailable, LogSegmentReleased) as error:
                 failed[log] = requested.after(done) or 0, error
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        preferred, fallback = self._logs
+        self.check(last)
+        for low, high in sorted([*preferred.ranges.between(first, last), *preferred.ranges.gaps(first, last)]):
+            if low not in preferred.ranges:
+                self.compare(last)
+            yield from (preferred if low in preferred.ranges else fallback).summaries(low, high)
 
     def _diverged(self, index: int) -> DivergedHistory:
         return DivergedHistory(

@@ -17,6 +17,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
@@ -25,8 +26,8 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from rewinddb.backup.recovery.reading.filter_summaries import Bucket, SummaryFilter, summarize
-from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.backup.vaults.format.key_filters import FORMAT, KeyFilter, describe_entries
+from rewinddb.backup.vaults.format.query_summaries import QueryRecorder
 from rewinddb.backup.vaults.format.row_filter import EntryRun
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
@@ -78,8 +79,15 @@ class LocalFilters:
 
     def runs(self, first: int, last: int) -> Iterator[EntryRun[Position | None]]:
         """Divides the entries `first` to `last` into runs, with their filters and positions as far as known."""
-        names = self._firsts[max(bisect_right(self._firsts, first) - 1, 0) : bisect_right(self._firsts, last)]
-        return self._cover(first, last, (stored for name in names for stored in self._coarsest(name)))
+        return self._cover(first, last, (one for name in self._names(first, last) for one in self._coarsest(name)))
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        """See `Log.summaries`."""
+        for name in self._names(first, last):
+            yield list(takewhile(lambda one: one.queries, (stored.filter for stored in self._load(name).filters)))
+
+    def _names(self, first: int, last: int) -> list[int]:
+        return self._firsts[max(bisect_right(self._firsts, first) - 1, 0) : bisect_right(self._firsts, last)]
 
     def position(self, log_index: int) -> Position | None:
         """Returns a position in the WAL shortly before an entry, if the filters know one."""
@@ -116,24 +124,26 @@ class LocalFilters:
     def update(self, known: Known, checked_index: int) -> int:
         """Adds filters up to the end of the log, and returns the last entry that has one. Raises OSError, EntriesGone.
 
-        The files up to the entry `checked_index` were found complete before. From the first gap after it, all filters
-        are built again.
+        The files up to the entry `checked_index` were found complete before. From the first gap after it, or the first
+        file that lacks query summaries, all filters are built again.
         """
-        end, newest, name = self._truncate(known.first_index, checked_index)
+        end, filters, name = self._truncate(known.first_index, checked_index)
+        newest = filters[-1] if filters else None
+        recorder = QueryRecorder(stored.filter.queries for stored in filters if stored.filter.queries)
         if newest is not None:
             self._path(name, SUMMARY).unlink(missing_ok=True)  # there is one if the file was damaged
             self._tail.seek(end + 1, newest.following)
         while (run := self._read_run(end + 1, known)) is not None:
             start, records = run
-            entries = [StoredEntry(index, term, kind - FIRST_ENTRY_KIND, data) for kind, term, index, data in records]
-            found, last_record = describe_entries(entries), self._tail.last_record
-            if found is None:
-                raise EntriesGone(f"One of the log entries {end + 1} to {records[-1].log_index} is malformed.")
+            entries = [(index, term, kind - FIRST_ENTRY_KIND, data) for kind, term, index, data in records]
+            last_record = self._tail.last_record
             if newest is None or newest.last_record[0] != last_record[0]:
                 if newest is not None:
                     self._write_summary(name)
-                name = end + 1
+                name, recorder = end + 1, QueryRecorder()
                 self._folder.mkdir(parents=True, exist_ok=True, mode=0o700)
+            if (found := describe_entries(entries, recorder)) is None:
+                raise EntriesGone(f"One of the log entries {end + 1} to {records[-1].log_index} is malformed.")
             following = (last_record[0], last_record[1] + HEADER_BYTES + len(records[-1].payload))
             newest = StoredFilter(FORMAT, found, start, following, last_record, self._tail.header_at(last_record))
             with self._path(name).open("ab") as file:
@@ -141,26 +151,27 @@ class LocalFilters:
             end = found.last_index
         return end
 
-    def _truncate(self, first_index: int, checked_index: int) -> tuple[int, StoredFilter | None, int]:
+    def _truncate(self, first_index: int, checked_index: int) -> tuple[int, list[StoredFilter], int]:
         """Deletes the filters of released entries and those after the first gap.
 
-        Returns the last entry that needs no new filter, the newest filter, and the name of its file.
+        Returns the last entry that needs no new filter, and the filters and the name of the newest file.
         """
-        end, newest, newest_name = first_index - 1, None, 0
+        end, newest_name = first_index - 1, 0
+        newest: list[StoredFilter] = []
         for name, following in zip(self._firsts, [*self._firsts[1:], None], strict=False):
             if following is not None and first_index < following <= checked_index:
                 end = following - 1
                 continue
             filters, size = self._load(name) if name <= end + 1 else ([], 0)
-            if not filters or filters[-1].filter.last_index <= end:
+            if not filters or filters[-1].filter.last_index <= end or not all(one.filter.queries for one in filters):
                 for suffix in (SUMMARY, ""):
                     self._path(name, suffix).unlink(missing_ok=True)
                 continue
-            if newest is not None:
+            if newest:
                 self._write_summary(newest_name)
             with self._path(name).open("r+b") as file:
                 file.truncate(size)
-            end, newest, newest_name = filters[-1].filter.last_index, filters[-1], name
+            end, newest, newest_name = filters[-1].filter.last_index, filters, name
         return end, newest, newest_name
 
     def _read_run(self, first: int, known: Known) -> tuple[Position, list[Record]] | None:

@@ -22,6 +22,7 @@ from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
 from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseState, SliceName, TableImage
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
@@ -144,6 +145,11 @@ class LocalLog(Log):
                 raise LogSegmentReleased(
                     "The server deleted the log segment that was being read.", "Try again."
                 ) from error
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        if (folder := self._info.checkpoints_folder) is not None:
+            with closing(self._info.open_tail()) as tail:
+                yield from LocalFilters(folder / FILTERS_DIR, tail).summaries(first, last)
 
     def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[list[Record]]:
         low, known = run.first_index, self._known._replace(last_index=min(run.last_index, self.last_index))

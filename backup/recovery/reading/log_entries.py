@@ -13,14 +13,14 @@ from functools import partial
 from typing import Final
 
 from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
-from rewinddb.backup.vaults.format.key_filters import decode_filter, filter_name
+from rewinddb.backup.vaults.format.key_filters import KeyFilter, decode_filter, filter_name, summary_name
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import BaseState, SliceName
-from rewinddb.backup.vaults.format.prefetch import map_ahead, prefetching
+from rewinddb.backup.vaults.format.prefetch import MAX_REQUESTS, map_ahead, prefetching
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.segment_reader import SegmentReader
-from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable, reading
+from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable, reading
 from rewinddb.backup.vaults.format.vault_contents import InheritedLog, VaultContents
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import time_of
@@ -70,6 +70,20 @@ class VaultLog(Log):
                 # Do not wait: the garbage collector may close this generator on one of the pool's own threads.
                 pool.shutdown(wait=False, cancel_futures=True)
 
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        def fetch(segment: SliceName) -> KeyFilter | None:
+            with suppress(UnfitArchive, NotInVault):  # the segment is read instead
+                return decode_filter(self._vault.get(summary_name(segment)), segment, self._cluster_id)
+            return None
+
+        segments = (step.segment for part in self.ranges.between(first, last) for step in self.steps(*part))
+        pool = ThreadPoolExecutor(MAX_REQUESTS, thread_name_prefix="vault")
+        try:
+            with suppress(VaultUnavailable):  # reading the segments reports it
+                yield from ([one] for one in map_ahead(pool, fetch, segments, MAX_REQUESTS) if one and one.queries)
+        finally:
+            pool.shutdown(wait=False, cancel_futures=True)
+
     def _with_filter(self, run: EntryRun[SliceName]) -> EntryRun[SliceName]:
         with suppress(UnfitArchive, VaultUnavailable):  # the segment is read instead
             run.filter = decode_filter(self._vault.get(filter_name(run.location)), run.location, self._cluster_id)
@@ -102,3 +116,9 @@ class ForkedLog(Log):
         for vault, cluster_id, segments, last, _ in self._parts:
             yield from VaultLog(vault, cluster_id, segments).scan(requested.between(first, last), only, until_ms)
             first = last + 1
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        for vault, cluster_id, segments, fork, _ in self._parts:
+            shared = [one for one in segments if one.last_index <= fork]
+            yield from VaultLog(vault, cluster_id, shared).summaries(first, last)
+            first = max(first, fork + 1)

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, dropped_by, table_name
 from rewinddb.model.catalog import Table
@@ -93,6 +94,12 @@ class QueryScan:
         for table in dropped_by(catalog, effect):
             was_scratch = is_scratch(catalog.databases_by_uuid[table.database])
             self._dropped.append((table, table_name(catalog, table), was_scratch))
+
+
+def overlaps(run: KeyFilter, from_ms: int, to_ms: int, corrections: Iterable[SkewedRange]) -> bool:
+    """Whether a run may have entries between two corrected times."""
+    skewed = (one for one in corrections if one.first_index <= run.last_index and run.first_index <= one.last_index)
+    return any(from_ms <= run.max_ms - by and run.min_ms - by <= to_ms for by in (0, *(one.ahead_ms for one in skewed)))
 
 
 def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes | None = None) -> dict[int, list[int]]:

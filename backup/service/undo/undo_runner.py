@@ -20,6 +20,7 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter, WrittenTable
 from rewinddb.backup.recovery.reading.history_source import HistorySource
+from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
@@ -48,7 +49,7 @@ from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
-PHASES: Final = {"log": ("finding the queries", 0), "rows": ("reading the rows", READ_PERCENT // 2)}
+PHASES: Final = {"log": "finding the queries", "similar": "finding similar writes", "rows": "reading the rows"}
 """The worker's phases: their description, and the percentage at which each begins"""
 
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
@@ -130,9 +131,9 @@ class UndoRunner:
         ports, row = self._ports, job.row
 
         def on_progress(progress: Progress) -> None:
-            phase, begin = PHASES[progress.what]
-            percent = round(begin + (progress.percent or 0) * READ_PERCENT / 200, 1)
-            job.row = replace(job.row, phase=phase, percent=percent)
+            phases_done = list(PHASES).index(progress.what) + (progress.percent or 0) / 100
+            percent = round(READ_PERCENT * phases_done / len(PHASES), 1)
+            job.row = replace(job.row, phase=PHASES[progress.what], percent=percent)
 
         receiver: RowReceiver[None] = RowReceiver(ports, job, scratch, on_progress=on_progress)
         request = _worker_request(row, ports.data.catalog, source, scratch, ports.data.transactions.limits.rows)
@@ -316,6 +317,7 @@ def _worker_request(
         source=source,
         filter=undo_filter,
         scratch=scratch,
+        archived_index=min((vault.since_index + 1 for vault in VAULTS.all(catalog).values()), default=sys.maxsize),
         selection=row.write_selection,
         successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
         done=None if row.done is None else (row.done[0], bytes.fromhex(row.done[1])),

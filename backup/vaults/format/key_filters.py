@@ -5,8 +5,8 @@ A filter describes a run of consecutive entries: a hash of each written key, and
 Invariant: filters only save work. Entries without a valid filter are read, and a filter may match keys that its entries
 do not write, but never misses one that they do.
 
-In a vault, `filters/<segment>` holds the filter of the segment `log/<segment>`. `recovery/reading/local_filters`
-stores those of a server's own log.
+In a vault, `filters/<segment>` holds the filter of the segment `log/<segment>`. `filters/<segment>.queries` holds it
+again, with the query summary in place of the hashes. `recovery/reading/local_filters` stores those of a server's log.
 """
 
 from __future__ import annotations
@@ -15,13 +15,16 @@ import json
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Sequence
+from itertools import islice, repeat
 from typing import Any, Final, cast
 from zlib import crc32
 
 import msgspec
+from msgspec.structs import replace
 
-from rewinddb.backup.vaults.format.entries import LogEntry, StoredEntry
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName
+from rewinddb.backup.vaults.format.query_summaries import QueryRecorder, QuerySummary
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
@@ -29,6 +32,7 @@ from rewinddb.model.origin import defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"
+QUERIES_SUFFIX: Final = ".queries"
 FORMAT: Final = 1
 HASH_BYTES: Final = 4
 NO_TABLE: Final = 0  # table IDs begin at 1
@@ -50,6 +54,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
             last entry and the last one that has a timestamp.
         origins: encoded entries like those of `outline`, which also have a write to NO_TABLE for each origin mark that
             defines a client or a text.
+        queries: see `query_summaries`. Releases up to 0.7.0 neither write nor read it.
     """
 
     first_index: int
@@ -63,6 +68,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
     hashes: memoryview
     outline: list[LogEntry]
     origins: memoryview
+    queries: QuerySummary | None = None
 
     def has_any(self, hashes: Collection[int]) -> bool:
         """Whether one of these hashes is among those of the written keys."""
@@ -87,6 +93,7 @@ class _SegmentFilter(msgspec.Struct, array_like=True):
     filter: KeyFilter | None
 
 
+_ROW_KINDS: Final = RowEffect.kinds
 _ENTRIES: Final = msgspec.msgpack.Decoder(list[LogEntry])
 _SEGMENT_FILTER: Final = msgspec.msgpack.Decoder(_SegmentFilter)
 
@@ -103,7 +110,8 @@ def count_hash(hashes: memoryview, hashed: int) -> int:
 
 
 class _Builder:
-    def __init__(self, first_index: int) -> None:
+    def __init__(self, first_index: int, recorder: QueryRecorder) -> None:
+        self._recorder = recorder
         self.oldest_query = first_index
         self.tables: dict[int, int] = {}
         self.hashes: list[int] = []
@@ -114,54 +122,64 @@ class _Builder:
     def add(self, log_index: int, raft_term: int, payload: bytes) -> int:
         """Adds an entry that has effects, and returns its timestamp."""
         time_ms, effects = decode_stored(payload)
-        tables, seeds, add_hash = self.tables, self._seeds, self.hashes.append
+        seeds, hashes = self._seeds, self.hashes
+        before, table_id, seed = len(hashes), None, 0
         others: list[Effect] = []
-        definitions: list[Effect] = []
+        ends: list[int] = []  # of the queries, if all effects are single rows
         for effect in cast("list[RawEffect]", effects):
-            kind, table_id = effect[0], effect[1]
-            if kind not in RowEffect.kinds:
+            kind = effect[0]
+            if kind not in _ROW_KINDS:
                 others.append(effect)
                 if is_catalog_mark(effect):
                     self._note_query(json.loads(effect[2]))
                 continue
-            tables[table_id] = log_index
-            seed = seeds.get(table_id) or seeds.setdefault(table_id, key_hash(table_id, b""))
+            if effect[1] != table_id:
+                table_id = effect[1]
+                self.tables[table_id] = log_index
+                seed = seeds.get(table_id) or seeds.setdefault(table_id, key_hash(table_id, b""))
             if kind == PUT_ROWS:
-                self.hashes.extend(crc32(key, seed) for key in packed_contents(effect)[0])
+                hashes.extend(map(crc32, packed_contents(effect)[0], repeat(seed)))
                 continue
-            add_hash(crc32(effect[2], seed))
             at = 4 if kind == PUT_ROW else 3
-            if len(effect) > at and (mark := effect[at]):
-                if defines_for_later_entries(mark):
-                    definitions.append((DELETE_ROW, NO_TABLE, b"", mark))
-                if len(mark) > 3:
+            if len(effect) > at:
+                if position := len(hashes) - before:
+                    ends.append(position)
+                if (mark := effect[at]) and len(mark) > 3:
                     self._note_query(mark)
-        if others:
-            self.outline[log_index] = LogEntry(log_index, raft_term, time_ms, encode(others, time_ms))
-        if definitions:
-            self.origins.append(LogEntry(log_index, raft_term, time_ms, encode(definitions + others, time_ms)))
+            hashes.append(crc32(effect[2], seed))
+        ends.append(len(effects))
+        if others or not self._recorder.add(log_index, time_ms, effects, ends):
+            self._add_unsummarized(LogEntry(log_index, raft_term, time_ms, b""), effects, others)
         return time_ms
+
+    def _add_unsummarized(self, entry: LogEntry, effects: Sequence[RawEffect], others: list[Effect]) -> None:
+        self._recorder.add_other(entry.log_index, entry.time_ms, has_rows=len(others) < len(effects))
+        marks = (mark for one in effects if one[0] in _ROW_KINDS for mark in one[4 if one[0] == PUT_ROW else 3 :][:1])
+        definitions = [(DELETE_ROW, NO_TABLE, b"", mark) for mark in marks if mark and defines_for_later_entries(mark)]
+        if others:
+            self.outline[entry.log_index] = entry._replace(payload=encode(others, entry.time_ms))
+        if definitions:
+            self.origins.append(entry._replace(payload=encode([*definitions, *others], entry.time_ms)))
 
     def _note_query(self, mark: Sequence[Any]) -> None:
         """Both kinds of origin marks have the first entry of their query, or 0, as their fourth item."""
         self.oldest_query = min(self.oldest_query, int(mark[3]) or self.oldest_query)
 
 
-def describe_entries(entries: Sequence[StoredEntry]) -> KeyFilter | None:
-    """Returns the filter of consecutive entries, or None if one is malformed: its readers have to find that out."""
+def describe_entries(entries: Sequence[tuple[int, int, int, bytes]], recorder: QueryRecorder) -> KeyFilter | None:
+    """Returns the filter of consecutive `StoredEntry` tuples, or None if one is malformed, for readers to find."""
     first_index, (last_index, last_term, _, _) = entries[0][0], entries[-1]
-    builder = _Builder(first_index)
+    builder = _Builder(first_index, recorder)
+    recorder.begin(first_index)
     try:
-        timed = [
-            LogEntry(index, term, builder.add(index, term, data), b"")
-            for index, term, kind, data in entries
-            if data and not kind
-        ]
+        times = [builder.add(index, term, data) for index, term, kind, data in entries if data and not kind]
     except MALFORMED:
         return None
-    for entry in (*timed[-1:], LogEntry(last_index, last_term, 0, b"")):
+    timed = (
+        LogEntry(index, term, times[-1], b"") for index, term, kind, data in reversed(entries) if data and not kind
+    )
+    for entry in (*islice(timed, 1), LogEntry(last_index, last_term, 0, b"")):
         builder.outline.setdefault(entry.log_index, entry)
-    times = [entry.time_ms for entry in timed]
     return KeyFilter(
         first_index,
         last_index,
@@ -174,6 +192,7 @@ def describe_entries(entries: Sequence[StoredEntry]) -> KeyFilter | None:
         memoryview(array("I", sorted(builder.hashes)).tobytes()),
         sorted(builder.outline.values()),
         memoryview(msgspec.msgpack.encode(builder.origins)),
+        recorder.finish(),
     )
 
 
@@ -182,13 +201,23 @@ def filter_name(segment: SliceName) -> str:
     return f"{FILTERS}/{segment.name.partition('/')[2]}"
 
 
-def build_filter(part: ArchivedSegment) -> bytes:
-    """Returns the content of the object `filter_name` for a segment."""
-    return msgspec.msgpack.encode(_SegmentFilter(FORMAT, part.cluster_id, describe_entries(part.entries)))
+def summary_name(segment: SliceName) -> str:
+    """The name of the object that holds a segment's query summary."""
+    return filter_name(segment) + QUERIES_SUFFIX
+
+
+def build_filters(segment: SliceName, part: ArchivedSegment) -> dict[str, bytes]:
+    """Returns the contents of the objects `filter_name` and `summary_name`, by name."""
+    found = describe_entries(part.entries, QueryRecorder())
+    filters = {
+        filter_name(segment): found and replace(found, queries=None),
+        summary_name(segment): found and replace(found, hashes=memoryview(b"")),
+    }
+    return {name: msgspec.msgpack.encode(_SegmentFilter(FORMAT, part.cluster_id, one)) for name, one in filters.items()}
 
 
 def decode_filter(content: bytes, segment: SliceName, cluster_id: str) -> KeyFilter | None:
-    """Decodes what `build_filter` returned. Returns None unless it describes exactly this segment."""
+    """Decodes an object of `build_filters`. Returns None unless it describes exactly this segment."""
     try:
         stored = _SEGMENT_FILTER.decode(content)
     except UNDECODABLE:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import closing
 
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import LogGap, ReplayStep, replay_steps
 from rewinddb.backup.vaults.format.row_filter import RowFilter
@@ -45,6 +46,14 @@ class Log(ABC):
     @abstractmethod
     def scan(self, requested: IndexRanges, only: RowFilter | None, until_ms: int | None) -> Entries:
         """Yields entries that are in `ranges`. It need not stop at `until_ms`, but `only` must not skip that point."""
+
+    def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
+        """Yields by file, in order, the filters with query summaries of about these entries. They may lack hashes."""
+        return iter(())
+
+    def erased_keys(self, table_id: int, log_index: int) -> Collection[bytes] | None:
+        """Returns the keys that may be hidden from an entry on, though summaries count them. None means any."""
+        return ()
 
     def steps(self, first: int, last: int) -> Iterator[ReplayStep]:
         """Divides entries that are in `ranges` among the segments."""

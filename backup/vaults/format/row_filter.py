@@ -6,18 +6,23 @@ and the last timestamp. Only the row writes that it did not ask for are missing,
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final, Generic, TypeVar
 
+import msgspec
+
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
+from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out
+MAX_SEARCHED_KEYS: Final = 100  # with more, decoding a payload is faster than searching it
 
 T = TypeVar("T")
 
@@ -50,6 +55,14 @@ def rows_of(
         return RowFilter(lambda run: not tables.isdisjoint(run.tables), within=within)
     hashes = {key_hash(table_id, key) for table_id in tables for key in keys}
     return RowFilter(lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes), within=within)
+
+
+def payload_test(keys: Collection[bytes] | None, *, with_erased: bool = False) -> Callable[[bytes], object]:
+    """Returns a quick test of whether a payload may write one of the keys, other than in packed rows. None is any."""
+    if keys is None or len(keys) > MAX_SEARCHED_KEYS:
+        return bool
+    encoded = [re.escape(msgspec.msgpack.encode(key)) for key in (*keys, *[HIDDEN_KEY] * with_erased)]
+    return re.compile(b"|".join(encoded)).search if encoded else lambda payload: False
 
 
 @dataclass(slots=True)

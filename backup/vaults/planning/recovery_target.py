@@ -19,6 +19,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import LATEST, LogGap, ReplayPlan, StopPoint
+from rewinddb.backup.vaults.format.row_filter import NO_ROWS, RowFilter
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing
 from rewinddb.backup.vaults.planning.clock_jumps import resolve_time
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGaps
@@ -398,9 +399,12 @@ def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | Non
     images = [image for image in contents.images if image.is_whole_server and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
         end = min(log.ranges.reach(image.log_index), sys.maxsize if until is None else until)
-        walk = LogWalk(image, log.read(image.log_index + 1, end), expand_rows=False)
+        walk = LogWalk(image, log.read(image.log_index + 1, end, only=NO_ROWS), expand_rows=False)
         present = {table.uuid for table in walk.catalog.tables.values()}
         drops = list(find_drops(walk))
+        if name.table is None and (own := [entry for entry in drops if entry.concerns(name)]):
+            with_rows = log.read(image.log_index + 1, end, only=_rows_before(own))
+            drops = list(find_drops(LogWalk(image, with_rows, expand_rows=False)))
         has_gap = end < (newest if until is None else min(until, newest))
         if has_gap and found is not None:
             break
@@ -430,6 +434,15 @@ def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | Non
         f"The log has no drop of the {what} {name}.",
         did_you_mean(str(name), others)
         or "Give a time or a log index at which it still existed; `rewinddb backups` lists what can be restored.",
+    )
+
+
+def _rows_before(drops: Sequence[DropEntry]) -> RowFilter:
+    """Selects the row writes that can end a series of drops."""
+    return RowFilter(
+        lambda run: any(
+            run.first_index <= one.log_index and one.time_ms - run.max_ms <= MAX_DROP_INTERVAL_MS for one in drops
+        )
     )
 
 

@@ -1,17 +1,15 @@
-"""The per-minute activity summary and its cache."""
+"""The per-minute activity summary."""
 
 import random
 
 import pytest
 
-from rewinddb.backup.recovery.queries import activity
 from rewinddb.backup.recovery.queries.activity import MAX_STEPS
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
 from rewinddb.backup.vaults.format.vault_contents import list_segments
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Kind
 from rewinddb.model.erasure import Erasure, KeyDigests
-from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
@@ -49,7 +47,6 @@ def past(tmp_path):
             "from_ms": 0,
             "to_ms": to_minute * MINUTE,
             "step_ms": MINUTE,
-            "file": str(tmp_path / "kept"),
             "vault": access,
         }
         return find_activity({**job, **more}, None)
@@ -143,30 +140,13 @@ def test_lost_log_is_reported_as_gap(past, tmp_path):
 
 def test_local_log_alone_gives_time_range(tmp_path):
     server = Server(tmp_path)
-    job = {"from_ms": 0, "to_ms": MINUTE, "step_ms": MINUTE, "file": str(tmp_path / "kept"), "vault": None}
+    job = {"from_ms": 0, "to_ms": MINUTE, "step_ms": MINUTE, "vault": None}
     reported = find_activity({**job, "log": server.own_log(tmp_path / "log")}, None)
     assert (reported["since"], reported["until"]) == ("1970-01-01T00:00:01.000Z", "1970-01-01T00:00:03.000Z")
 
 
-@pytest.mark.slow
-def test_long_log_is_counted_over_several_runs(past, monkeypatch):
-    for number in range(100):
-        put(past, number)
-    monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
-    request = [past.ask() for _ in range(103)]
-    assert [reported["is_complete"] for reported in request].count(True) >= 1
-    assert request[-1]["written"] == [57, 43, 0, 0]
-
-
-def test_corrupt_cache_is_rebuilt(past, tmp_path):
-    put(past, 1)
-    reported = past.ask()
-    (tmp_path / "kept").write_bytes(b"\xc1 nothing")
-    assert past.ask() == reported
-
-
 def test_times_are_corrected_by_clock_steps(past):
-    """The clock was a minute behind, and the step was logged after the cache had been built."""
+    """The clock was a minute behind."""
     for number in range(100):
         put(past, number)
     assert past.ask()["written"] == [57, 43, 0, 0]
@@ -184,10 +164,7 @@ def small(tmp_path):
 
 def activity_of(small, from_ms=0, to_ms=4 * MINUTE, step_ms=MINUTE, **source):
     times = {"from_ms": from_ms, "to_ms": to_ms, "step_ms": step_ms}
-    file = small.folder / "not yet" / "kept"
-    reported = find_activity({**times, "file": str(file), **(source or {"vault": small.access})}, None)
-    assert list(file.parent.iterdir()) == [file]
-    return reported
+    return find_activity({**times, **(source or {"vault": small.access})}, None)
 
 
 def write_at(small, time_ms, *effects):
@@ -258,41 +235,9 @@ def test_each_step_counts_rows_in_its_time_range(small):
         assert (reported["since"], reported["until"], reported["log_index"]) == (second(1), second(299), 17)
 
 
-def test_only_new_or_fine_grained_log_is_reread(small):
-    small.image(1)
-    for minute in range(4):
-        write_at(small, minute * MINUTE + 5000, put_row(1, 1))
-        small.write(put_row(1, 1))
-    names = small.ship((2, 3), (4, 4), (5, 5), (6, 7), (8, 9))
-    assert activity_of(small)["written"] == [2, 2, 2, 2]
-    for name in (names[0], *names[3:]):
-        small.damage(name)
-    small.fill(10).ship((10, 10))
-    assert activity_of(small)["written"] == [2, 2, 2, 3]
-    assert activity_of(small, MINUTE, 2 * MINUTE, 30_000)["written"] == [2, 0]
-
-
-def test_timed_out_run_is_incomplete_and_resumes(small, monkeypatch):
-    small.image(1)
-    small.fill(3).ship()
-    write_at(small, MINUTE, put_row(1, 1))
-    small.ship((4, 4))
-    monkeypatch.setattr(activity, "TIME_LIMIT_S", -1.0)
-    reports = [activity_of(small) for _ in range(4)]
-    assert [(reported["log_index"], reported["is_complete"]) for reported in reports] == [
-        (2, False),
-        (3, False),
-        (4, False),
-        (4, True),
-    ]
-    for from_ms, is_complete in ((0, False), (MINUTE, True)):
-        reported = activity_of(small, from_ms, from_ms + MINUTE, 30_000)
-        assert (reported["written"], reported["is_complete"]) == ([1, 0], is_complete)
-
-
-def test_cache_is_rebuilt_when_log_extent_changes(small):
+def test_only_the_available_log_is_counted(small):
     small.fill(6)
-    for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 4, 5)):
+    for first, last, written, since in ((4, 6, 3, 4), (4, 5, 2, 4), (3, 5, 3, 3), (5, 6, 2, 5)):
         reported = activity_of(small, log=small.own_log(first, last))
         assert (reported["written"][0], reported["log_index"], reported["since"], reported["gaps"]) == (
             written,
@@ -300,16 +245,6 @@ def test_cache_is_rebuilt_when_log_extent_changes(small):
             second(since),
             [],
         )
-
-
-def test_cache_of_other_version_is_rebuilt(small, monkeypatch):
-    small.image(1)
-    [name] = small.fill(3).ship()
-    activity_of(small)
-    small.damage(name)
-    monkeypatch.setattr(activity, "CACHE_VERSION", activity.CACHE_VERSION + 1)
-    with pytest.raises(UnfitArchive, match="damaged"):
-        activity_of(small)
 
 
 def test_log_without_timestamps_has_no_time_range(small):
@@ -320,13 +255,12 @@ def test_log_without_timestamps_has_no_time_range(small):
 def test_table_names_survive_a_gap(small):
     """The vault ends with entry 3, and the server's log begins with 7."""
     small.image(1)
-    [name] = small.fill(3).ship()
+    small.fill(3).ship()
     small.fill(7).write(drop_table(2))
     both = {"vault": small.access, "log": small.own_log(7)}
     reported = activity_of(small, **both)
     assert (reported["written"][0], [drop["table"] for drop in reported["drops"]]) == (3, ["shop.notes"])
     assert activity_of(small, 0, 9000, 1000, **both)["written"] == [0, 0, 1, 1, 0, 0, 0, 1, 0]
-    small.damage(name)  # a permanent gap does not invalidate the cache
     for from_ms, to_ms, is_reported in ((0, 3000, False), (0, 3001, True), (6999, 9000, True), (7000, 9000, False)):
         assert activity_of(small, from_ms, to_ms, **both)["gaps"] == [[second(3), second(7)]] * is_reported
 

@@ -17,9 +17,10 @@ from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import row_filter
-from rewinddb.backup.vaults.format.key_filters import build_filter, describe_entries, filter_name
+from rewinddb.backup.vaults.format.key_filters import build_filters, describe_entries
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import StopPoint
+from rewinddb.backup.vaults.format.query_summaries import QueryRecorder
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import list_segments, read_segment
@@ -133,9 +134,12 @@ class BusyHistory(ScriptedHistory):
 
 
 def add_vault_filters(vault: Vault) -> list[str]:
-    for segment in list_segments(vault):
-        vault.put(filter_name(segment), build_filter(read_segment(vault, segment)))
-    return list(map(filter_name, list_segments(vault)))
+    built = [
+        one for segment in list_segments(vault) for one in build_filters(segment, read_segment(vault, segment)).items()
+    ]
+    for name, content in built:
+        vault.put(name, content)
+    return list(dict(built))
 
 
 def add_local_filters(log: dict[str, Any], checked_index: int = 0) -> int:
@@ -296,7 +300,8 @@ def test_filter_of_another_cluster_or_of_malformed_entries_hides_no_error(tmp_pa
         past.image(1)
         part = ArchivedSegment(cluster, [(2, 1, 0, payload or past.log[1][3])])
         past.vault.put((segment := SliceName(2, 2, 2000, 2000)).name, encode_segment(part))
-        past.vault.put(filter_name(segment), build_filter(part))
+        for name, content in build_filters(segment, part).items():
+            past.vault.put(name, content)
         with pytest.raises(UnfitArchive):
             read_catalog({"vault": past.access, "to": "latest"})
 
@@ -326,5 +331,7 @@ def test_filter_omits_the_origins_that_each_entry_defines_for_itself(tmp_path: P
     for_later = past.by(WritingQuery("anna", "::1", "insert"), put_row(1, 1))
     past.marks = origin.OriginMarks()
     past.by(WritingQuery("bob", "::1", "update"), put_row(1, 2))
-    found = describe_entries([(index, raft_term, 0, payload) for index, raft_term, _, payload in past.log])
+    found = describe_entries(
+        [(index, raft_term, 0, payload) for index, raft_term, _, payload in past.log], QueryRecorder()
+    )
     assert [entry[0] for entry in found.outline_with_origins() if b"::1" in entry[3]] == [for_later]

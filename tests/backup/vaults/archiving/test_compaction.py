@@ -20,7 +20,7 @@ from rewinddb.backup.vault_requests import (
 )
 from rewinddb.backup.vaults.archiving import compaction, compaction_plan, maintenance, segment_listing
 from rewinddb.backup.vaults.archiving.lease import LeaseHeld, WriterLease, list_tokens
-from rewinddb.backup.vaults.format.key_filters import FILTERS, decode_filter, filter_name
+from rewinddb.backup.vaults.format.key_filters import FILTERS, decode_filter, filter_name, summary_name
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.sealing import Keyring, new_key
@@ -362,7 +362,9 @@ def test_merged_and_large_segments_have_filters_and_others_have_none(tmp_path, s
     simulation.run(1000)
     vault = simulation.vault()
     segments = [one for one in list_segments(vault) if one.first_index < one.last_index or one.stored_bytes > 6000]
-    assert len(segments) > 2 and [name for name, _ in vault.names(FILTERS)] == list(map(filter_name, segments))
+    assert len(segments) > 2 and [name for name, _ in vault.names(FILTERS)] == [
+        name(one) for one in segments for name in (filter_name, summary_name)
+    ]
     assert all(decode_filter(vault.get(filter_name(one)), one, "cluster") is not None for one in segments)
 
 

@@ -1,0 +1,172 @@
+"""Adds the records of query summaries to the groups of `rethinkdb.writes`.
+
+A *series* is consecutive queries of one origin that are certain to share a group. Its first query is added as if it
+came from the log, and the others at once. Of very many groups, those that cannot be listed are only counted.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, deque
+from collections.abc import Callable, Mapping
+from itertools import islice
+from typing import Final
+
+import numpy as np
+
+from rewinddb.backup.recovery.queries.write_groups import MAX_ACTIVE, MAX_GAP_MS, QueryForm, WriteGrouper
+from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns, differs, distinct, query_number
+from rewinddb.model.origin import Origin, QueryEffects, QueryId
+
+FIRST_RECORDS: Final = 4096  # are added first: most shapes are folded by then, and have longer series
+MAX_RECALLED: Final = 500_000  # queries that are remembered in case they write again
+RECALLED: Final = -1
+
+Counts = Mapping[int, list[int]]
+
+
+class SeriesCounter:
+    """`count` returns the rows of a query that the filter shows. With `hides`, the IDs must exclude the others."""
+
+    def __init__(
+        self, groups: WriteGrouper, count: Callable[[QueryEffects], Counts], *, is_each: bool, hides: bool
+    ) -> None:
+        self._groups = groups
+        self._count = count
+        self._is_each = is_each
+        self._hides = hides
+        self._step = FIRST_RECORDS
+        self._begun: deque[tuple[Column, Column]] = deque()  # recent queries, and the shown rows of their first records
+        self._begun_count = 0
+
+    def add(self, columns: QueryColumns, since_index: int) -> None:
+        """Adds records in log order. `since_index` is the first entry of the requested period."""
+        while len(columns):
+            end = int(columns.log_index.searchsorted(columns.log_index[: self._step][-1], "right"))
+            self._add_entries(columns[:end], since_index)
+            self._groups.trim()
+            columns, self._step = columns[end:], self._step + 7 * end
+
+    def recall(self, query: QueryId, origin: Origin) -> None:
+        """Call before each later write of a query: the groups must then know of its first, which a series may hide."""
+        number = query_number(query)
+        for queries, rows in islice((one for one in reversed(self._begun) if one[0][0] <= number), 1):
+            at = queries.searchsorted(number, "right") - 1
+            if queries[at] == number and rows[at] != RECALLED:
+                if rows[at]:
+                    self._groups.note_size(query, origin, query.entry, int(rows[at]))
+                elif self._hides:
+                    self._groups.hide(query, origin, is_first=True)
+                rows[at] = RECALLED
+
+    def _add_entries(self, columns: QueryColumns, since_index: int) -> None:
+        groups, patterns = self._groups, columns.patterns
+        counts = {number: self._count(patterns[number].as_part()) for number in distinct(columns.pattern)}
+        sizes = {patterns[number]: sum(map(sum, tables.values())) for number, tables in counts.items()}
+        shown = columns.by_pattern(sizes.__getitem__)
+        self._remember(columns.query[~columns.is_continued], shown[~columns.is_continued])
+
+        order = columns.origin.argsort(kind="stable")
+        columns, shown = columns[order], shown[order]
+        written = columns.by_pattern(lambda pattern: pattern.rows())
+        starts, is_group = self._divide(columns, shown, written)
+        ends = np.append(starts[1:], len(columns))
+        kept = self._to_keep(columns, shown, starts, ends, is_group)
+        groups.omit(len(starts) - len(kept))
+        follows_omitted = np.diff(kept, prepend=-1) > 1
+        in_log_order = order[starts[kept]].argsort()
+        starts, ends = starts[kept][in_log_order], ends[kept][in_log_order]
+
+        firsts = iter(columns[starts[shown[starts] > 0]].records())
+        facts = (
+            starts,
+            ends,
+            shown[starts],
+            written[starts],
+            columns.is_continued[starts],
+            follows_omitted[in_log_order],
+        )
+        for last, start, end, rows, all_rows, is_continued, is_new_group in zip(
+            columns[ends - 1].records(), *(column.tolist() for column in facts), strict=True
+        ):
+            origin = last.origin
+            if is_continued:
+                self.recall(last.query, origin)
+            if is_new_group:
+                groups.close(origin)
+            if rows:
+                first = next(firsts)
+                form = QueryForm.ALONE if self._is_each else QueryForm.MANY_ROWS if all_rows > 1 else QueryForm.ONE_ROW
+                group = groups.add(first.query, origin, form, first.log_index, first.time_ms, counts[first.pattern], ())
+                group.is_truncated |= first.query.entry < since_index
+                if end - start > 1:
+                    group.queries += end - start - 1
+                    group.newest = max(group.newest, last.query)
+                    group.count(
+                        last.log_index, last.time_ms, _sum(counts, columns.pattern[start + 1 : end].tolist()), ()
+                    )
+                    if (at := start + int(shown[start:end].argmax())) > start:
+                        [largest] = columns[at : at + 1].records()
+                        groups.note_size(largest.query, origin, largest.log_index, int(shown[at]))
+            if rows < all_rows and self._hides:
+                groups.hide(
+                    last.query, origin, is_first=is_continued and not rows and last.query.entry == last.log_index
+                )
+
+    def _remember(self, queries: Column, rows: Column) -> None:
+        while self._begun and self._begun_count - len(self._begun[0][0]) >= MAX_RECALLED:
+            self._begun_count -= len(self._begun.popleft()[0])
+        if len(queries):
+            self._begun.append((queries, rows))
+            self._begun_count += len(queries)
+
+    def _divide(self, columns: QueryColumns, shown: Column, written: Column) -> tuple[Column, Column]:
+        """Returns where each series starts in records that are sorted by origin, and whether it is a whole group."""
+        is_first, is_shown, is_irregular = differs(columns.origin), shown > 0, columns.is_continued | (shown < written)
+        begins = is_first | differs(is_shown) | differs(shown < written)
+        begins |= columns.is_continued | differs(columns.is_continued)
+        if self._is_each:
+            begins |= is_shown
+        else:
+            has_paused = np.diff(columns.time_ms, prepend=0) > MAX_GAP_MS
+            begins |= (has_paused | differs(written > 1)) & is_shown & ~columns.has_origin(self._groups.is_folded)
+            # An ID that is a range covers all of its last entry, so a series that begins within one ends with it.
+            begins_entry = is_first | differs(columns.log_index)
+            if (is_within := begins & ~begins_entry).any():
+                entries = begins_entry.cumsum()
+                begins |= begins_entry & np.isin(entries - 1, entries[is_within])
+                is_irregular |= is_within
+        starts = np.flatnonzero(begins)
+        is_inner = ~is_first[starts] & ~np.append(is_first[starts[1:]], True)
+        is_regular = ~np.isin(columns.origin[starts], distinct(columns.origin[is_irregular]))
+        return starts, is_regular & (is_inner | self._is_each)
+
+    def _to_keep(self, columns: QueryColumns, rows: Column, starts: Column, ends: Column, is_group: Column) -> Column:
+        """Selects the series that `WriteGrouper.trim` might keep: all but whole groups that are old and rank low."""
+        groups, whole = self._groups, np.flatnonzero(is_group)
+        if not groups.may_omit(len(whole)):
+            return np.arange(len(starts))
+        rank = columns.time_ms[starts[whole]]
+        if groups.is_by_size:
+            sizes = np.add.reduceat(rows, starts)[whole]
+            smallest = _nth_largest(sizes, groups.limit)
+            rank = np.select([sizes > smallest, sizes < smallest], [rank.max() + 1, rank.min() - 1], rank)
+        last_index = columns.log_index[ends - 1]
+        is_kept = ~is_group | (last_index >= _nth_largest(last_index[rows[starts] > 0], MAX_ACTIVE // 2))
+        is_kept[whole] |= rank >= _nth_largest(rank, groups.limit)
+        return np.flatnonzero(is_kept)
+
+
+def _nth_largest(values: Column, number: int) -> int:
+    return int(np.partition(values, -number)[-number])
+
+
+def _sum(counts: Mapping[int, Counts], patterns: list[int]) -> Counts:
+    """Adds up the rows of some records, by table."""
+    totals: dict[int, list[int]] = {}
+    is_uniform = patterns.count(patterns[0]) == len(patterns)
+    for pattern, times in ({patterns[0]: len(patterns)} if is_uniform else Counter(patterns)).items():
+        for table_id, rows in counts[pattern].items():
+            total = totals.setdefault(table_id, [0, 0, 0])
+            for kind, count in enumerate(rows):
+                total[kind] += count * times
+    return totals

@@ -1,0 +1,143 @@
+"""Query summaries change no answer, whatever their state, and spare a reader the ordinary entries."""
+
+from __future__ import annotations
+
+import random
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from rewinddb.backup.recovery.queries import write_groups, write_series
+from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
+from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
+from rewinddb.backup.recovery.reading import local_filters, summary_reader
+from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
+from rewinddb.backup.recovery.reading.local_log import LocalLog
+from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
+from rewinddb.backup.vaults.format import query_summaries
+from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
+from rewinddb.server.jobs.pipe import NullPipe
+from tests.backup.history_requests import log_info, source_of
+from tests.backup.recovery.queries.test_row_histories import read as read_histories
+from tests.backup.recovery.reading.random_traffic import RandomTraffic
+from tests.backup.recovery.reading.test_key_filters import add_local_filters, add_vault_filters, damaged
+from tests.backup.scripted_history import ScriptedHistory, put_row, second
+
+EVER = {"from_ms": 0, "to_ms": 1 << 42}
+
+
+@pytest.fixture(autouse=True)
+def short_runs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(local_filters, "RUN_BYTES", 20 * local_filters.ENTRY_COST_BYTES)
+    monkeypatch.setattr(summary_reader, "MIN_LOG_BYTES", 1)
+    monkeypatch.setattr(summary_reader, "MIN_RECORDS", 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(12))
+def test_answers_are_those_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    past = RandomTraffic(tmp_path, seed, 300)
+    rng, source = past.rng, past.store_with(has_vault=seed % 2 == 0)
+    monkeypatch.setattr(summary_reader, "BATCH_RECORDS", rng.choice((50, 10_000)))
+    monkeypatch.setattr(query_summaries, "MAX_DICTIONARY_BYTES", rng.choice((3000, 1 << 20, 1 << 20)))
+    expected = list(past.answers(source, seed, 6))
+
+    def compare() -> None:
+        for (request, found), (_, scanned) in zip(past.answers(source, seed, 6), expected, strict=True):
+            assert found == scanned, request
+
+    names = add_vault_filters(past.vault)
+    for last_index in (past.last_index - 50, past.last_index):
+        update_filters(UpdateFilters(log=past.place(source.log.first_index, last_index)), NullPipe())
+    compare()
+    file = rng.choice(sorted((source.log.checkpoints_folder / FILTERS_DIR).iterdir()))
+    file.write_bytes(damaged(file.read_bytes(), rng))
+    for name in rng.sample(names, len(names) // 3):
+        rng.choice((past.damage, past.vault.delete))(name)
+    compare()
+
+
+def routine(folder: Path, entries: int) -> ScriptedHistory:
+    """Entry N is at second N, and comes from one of four addresses."""
+    past = ScriptedHistory(folder)
+    past.image(1)
+    for index in range(2, entries + 1):
+        write(past, index % 4, put_row(1, index))
+    return past
+
+
+def write(past: ScriptedHistory, host: int, *rows: tuple[object, ...]) -> None:
+    past.marks = OriginMarks()
+    past.by(WritingQuery("app", f"10.0.0.{host}", "update"), *rows)
+
+
+@pytest.mark.slow
+def test_groups_that_are_not_listed_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (write_groups, write_series):
+        monkeypatch.setattr(module, "MAX_ACTIVE", 60)
+    past, rng = routine(tmp_path, 1), random.Random(1)
+    for _ in range(500):
+        past.later_ms += rng.choice((-1000, 0, 30_000))
+        write(past, rng.randrange(4), *[put_row(1, 1)] * rng.choice((1, 1, 1, 2)))
+    past.ship()
+    source = source_of({"vault": past.access})
+    modes = ({}, {"largest": True}, {"is_each": True}, {"is_each": True, "largest": True})
+    requests = [FindWrites(filter=WritesFilter(**EVER, limit=40, **mode), source=source) for mode in modes]
+    expected = [find_writes(request, NullPipe()) for request in requests]
+    add_vault_filters(past.vault)
+    assert [find_writes(request, NullPipe()) for request in requests] == expected
+    assert all(report.more > 200 for report in expected)
+
+
+def test_summarized_segments_are_not_read(tmp_path: Path) -> None:
+    past = routine(tmp_path, 90)
+    older, _, newer = past.ship((1, 30), (31, 60), (61, 90))
+    add_vault_filters(past.vault)
+    for name in (older, newer):
+        past.damage(name)
+    source = source_of({"vault": past.access})
+    [line] = find_writes(FindWrites(filter=WritesFilter(**EVER, folds=True), source=source), NullPipe()).writes
+    assert (line.query, line.changed, line.addresses) == ("2..90:all", 89, 4)
+    activity = FindActivity(from_ms=0, to_ms=120_000, step_ms=60_000, source=source)
+    assert find_activity(activity, NullPipe()).written == [58, 31]
+    found = read_histories(tmp_path, None, QueryId(40, last=44), vault=past.access).events["targets"]
+    assert found["before"] == {"rows": 38, "time": second(2), "until": second(39), "searched_to": None}
+    assert (found["between"], found["after"]["rows"], found["after"]["searched_to"]) == (3, 46, None)
+
+
+def test_undo_says_where_its_search_ends(tmp_path: Path) -> None:
+    past = routine(tmp_path, 90)
+    log = past.own_log(31, checkpoints=[30])
+    for archived_index, searched_to in ((31, None), (30, second(31))):
+        before = read_histories(tmp_path, log, QueryId(40), archived_index=archived_index).events["targets"]["before"]
+        assert (before["rows"], before["searched_to"]) == (9, searched_to)
+
+
+@pytest.mark.parametrize("pause_ms", [0, 1 << 31])
+def test_log_is_read_if_its_summary_is_unusable(tmp_path: Path, pause_ms: int) -> None:
+    """Either the records are malformed, or a pause is too long for them."""
+    past = routine(tmp_path, 9)
+    past.later_ms += pause_ms
+    write(past, 1, put_row(1, 1))
+    past.ship()
+    request = FindWrites(filter=WritesFilter(**EVER), source=source_of({"vault": past.access}))
+    expected = find_writes(request, NullPipe())
+    _, name = add_vault_filters(past.vault)
+    if not pause_ms:
+        content = msgspec.msgpack.decode(past.vault.get(name))
+        content[-1][-1][2] = b"no records"
+        past.vault.delete(name)
+        past.vault.put(name, msgspec.msgpack.encode(content))
+    assert find_writes(request, NullPipe()) == expected
+
+
+def test_filters_of_an_earlier_release_get_summaries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = routine(tmp_path, 90).own_log()
+    with monkeypatch.context() as earlier:
+        earlier.setattr(query_summaries.QueryRecorder, "finish", lambda recorder: None)
+        last = add_local_filters(log)
+    assert list(LocalLog(log_info(log)).summaries(1, 90)) == [[]]
+    add_local_filters(log)
+    [filters] = LocalLog(log_info(log)).summaries(1, 90)
+    assert sum(one.queries.count for one in filters) == last > 50
