@@ -6,8 +6,11 @@ its ID. Ctrl-C cancels it.
 
 from __future__ import annotations
 
+import sys
+import threading
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
 from uuid import uuid4
@@ -21,6 +24,7 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.model.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
+SEARCH_POLL_S: Final = 0.5
 PROGRESS_STEPS: Final = 1000
 SUCCESSFUL: Final = "successful"
 FAILED: Final = "failed"
@@ -41,6 +45,7 @@ class AdminClient:
     """
 
     def __init__(self, server: ConnectionParams, **options: str) -> None:
+        self._server = server
         self._session = DriverSession(server, {**RAW_FORMATS, **options})
 
     def __enter__(self) -> AdminClient:
@@ -80,6 +85,25 @@ class AdminClient:
     def lookup(self, table: str, key: Any) -> Any:
         """Reads a table that computes its rows on demand, such as `history`, where the key is the request."""
         return self.run(system_table(table).get(r.expr(key)).without("id"))
+
+    def search(self, table: str, key: list[Any], *, quiet: bool) -> Any:
+        """Like `lookup`, with a progress bar, for a table that reads the log. Closing the connection cancels that."""
+        if quiet or not sys.stderr.isatty():
+            return self.lookup(table, key)
+        is_done = threading.Event()
+
+        def show_progress(bar: ProgressBar) -> None:
+            with suppress(ToolFailed), AdminClient(self._server) as client:  # releases up to 0.7.0 refuse this key
+                while not is_done.wait(SEARCH_POLL_S):
+                    percent = client.lookup(table, ["progress", key])["percent"] or 0
+                    bar.add(parts=max(int(percent * PROGRESS_STEPS / 100) - bar.parts, 0))
+
+        with ProgressBar("reading the log", PROGRESS_STEPS, has_rows=False) as bar:
+            threading.Thread(target=show_progress, args=(bar,), daemon=True).start()
+            try:
+                return self.lookup(table, key)
+            finally:
+                is_done.set()
 
     def write(self, action: str, query: Any) -> Row:
         """Runs an idempotent write and returns its result."""

@@ -9,6 +9,7 @@
     vault_contents   get(name)                                       what a vault holds now
 
 A worker process computes each row from its key, so these tables support `get` but are empty when scanned.
+Meanwhile, `get(["progress", key])` on one of the first four returns the `percent` of the log that it has read.
 
 Only `writes` is open to all users. They see the writes to the tables that they may read, and `admin` also sees catalog
 changes. It shows no row values, not even keys.
@@ -50,6 +51,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.driver_syntax import JAVASCRIPT, PYTHON
+from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
 
@@ -66,20 +68,22 @@ WRITES_USAGE: Final = (
     "{tables: ['db.table'], user: 'anna'}."
 )
 
+OnProgress = Callable[[Progress], None]
+
 
 def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[SystemTable]:
-    def history(env: Env, key: Any) -> object:
-        return env.fibers.wait(reader.run(parse_history_key(key)))
+    def history(env: Env, key: Any, on_progress: OnProgress) -> object:
+        return env.fibers.wait(reader.run(parse_history_key(key), on_progress=on_progress))
 
-    def differences(env: Env, key: Any) -> object:
+    def differences(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = parse_diff_key(key)
-        return env.fibers.wait(reader.run(request, request.first, request.second))
+        return env.fibers.wait(reader.run(request, request.first, request.second, on_progress=on_progress))
 
-    def activity(env: Env, key: Any) -> object:
+    def activity(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = parse_activity_key(key, reader.now_ms())
-        return env.fibers.wait(reader.run(request))
+        return env.fibers.wait(reader.run(request, on_progress=on_progress))
 
-    def writes(env: Env, key: Any) -> object:
+    def writes(env: Env, key: Any, on_progress: OnProgress) -> object:
         writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.data.catalog
         ends = list(map(time_to_text, key[:2]))
         since, until = (end if at is None else "" for end, at in zip(ends, _times(ends, reader.now_ms()), strict=True))
@@ -90,7 +94,9 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
             folds=writes_filter.folds and _can_undo_shapes(env),
         )
         work = reader.run(
-            FindWrites(filter=writes_filter, since=since, until=until), since or format_time(writes_filter.from_ms)
+            FindWrites(filter=writes_filter, since=since, until=until),
+            since or format_time(writes_filter.from_ms),
+            on_progress=on_progress,
         )
         report: WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
@@ -106,11 +112,28 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
 
     return [
         computed_table("vault_contents", vault_contents),
-        computed_table("history", history),
-        computed_table("differences", differences),
-        computed_table("activity", activity),
-        computed_table("writes", writes, is_open=True),
+        computed_table("history", with_progress(history)),
+        computed_table("differences", with_progress(differences)),
+        computed_table("activity", with_progress(activity)),
+        computed_table("writes", with_progress(writes), is_open=True),
     ]
+
+
+def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable[[Env, Any], object]:
+    """Lets a user read the progress of their own running request, under the key ["progress", its key]."""
+    percents: dict[tuple[str, str], float] = {}
+
+    def row(env: Env, key: Any) -> object:
+        match key:
+            case ["progress", list(running)]:
+                return {"percent": percents.get((env.user, repr(running)))}
+        request = env.user, repr(key)
+        try:
+            return compute(env, key, lambda progress: percents.update({request: progress.percent or 0}))
+        finally:
+            percents.pop(request, None)
+
+    return row
 
 
 def _can_undo_shapes(env: Env) -> bool:

@@ -23,7 +23,7 @@ from rewinddb.backup.vaults.archiving.compaction import REMOVAL_DELAY_S
 from rewinddb.backup.vaults.archiving.compaction_plan import LARGE_BYTES, MERGED_BYTES
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
-from rewinddb.backup.vaults.format.key_filters import filter_name
+from rewinddb.backup.vaults.format.key_filters import filter_name, summary_name
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.sealing import Keyring
 from rewinddb.backup.vaults.format.vault import Vault
@@ -115,7 +115,11 @@ class Simulation(Executor):
         self.costs.clear()
         times = (1000 * (BEGAN_S - (count - at) * step_s) for at in range(count))
         segments = [SliceName(index, index, time_ms, time_ms) for index, time_ms in enumerate(times, 1)]
-        for name in (*map(filter_name, segments), *(segment.name for segment in segments)):
+        for name in (
+            *map(filter_name, segments),
+            *map(summary_name, segments),
+            *(segment.name for segment in segments),
+        ):
             self.s3.add(f"vault/{name}", MERGED_BYTES)
 
     def run(self, seconds: float, period_s: float = 0) -> None:

@@ -24,14 +24,15 @@ T = TypeVar("T")
 
 
 class SlowVault(Vault):
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, latency_s: float = LATENCY_S) -> None:
+        self._latency_s = latency_s
         self.starts_s: list[float] = []
         super().__init__(url)
         self.traits = self.traits._replace(is_local=False)
 
     def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
         self.starts_s.append(time.monotonic())
-        time.sleep(LATENCY_S)
+        time.sleep(self._latency_s)
         return super()._try(what, request)
 
 

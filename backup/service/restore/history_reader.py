@@ -92,11 +92,16 @@ class HistoryReader:
         """Returns the time from which relative targets such as "-10m" count."""
         return self._documents.now_ms()
 
-    def run(self, request: SimpleHistoryRequest[T], *targets: str) -> Deferred[T]:
+    def run(
+        self,
+        request: SimpleHistoryRequest[T],
+        *targets: str,
+        on_progress: Callable[[Progress], object] = lambda progress: None,
+    ) -> Deferred[T]:
         """Runs a request on the best source that has the recovery targets, or the whole history if there are none."""
 
         def attempt(name: str, source: HistorySource) -> Deferred[T]:
-            return self.start(replace(request, source=source)).done
+            return self.start(replace(request, source=source), on_progress=on_progress).done
 
         async def run() -> T:
             return await self.try_sources(await self.sources(targets), attempt)

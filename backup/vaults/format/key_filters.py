@@ -5,7 +5,7 @@ A filter describes a run of consecutive entries: a hash of each written key, and
 Invariant: filters only save work. Entries without a valid filter are read, and a filter may match keys that its entries
 do not write, but never misses one that they do.
 
-In a vault, `filters/<segment>` holds the filter of the segment `log/<segment>`. `filters/<segment>.queries` holds it
+In a vault, `filters/<segment>` holds the filter of the segment `log/<segment>`. `filters/<segment>-queries` holds it
 again, with the query summary in place of the hashes. `recovery/reading/local_filters` stores those of a server's log.
 """
 
@@ -32,7 +32,7 @@ from rewinddb.model.origin import defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"
-QUERIES_SUFFIX: Final = ".queries"
+QUERIES_SUFFIX: Final = "-queries"
 FORMAT: Final = 1
 HASH_BYTES: Final = 4
 NO_TABLE: Final = 0  # table IDs begin at 1

@@ -1,7 +1,5 @@
 """The system tables `history`, `differences`, `activity` and `vault_contents`."""
 
-from pathlib import Path
-
 import pytest
 from rethinkdb import r
 
@@ -127,11 +125,10 @@ def test_tables_are_admin_only(source, table, key):
         source.ask(SYSTEM.table(table).get(key), user="ann")
 
 
-CACHE = Path("/activity")
 PARSERS = {
     "history": history_tables.parse_history_key,
     "differences": history_tables.parse_diff_key,
-    "activity": lambda key: history_tables.parse_activity_key(key, 3_600_000, CACHE),
+    "activity": lambda key: history_tables.parse_activity_key(key, 3_600_000),
 }
 
 
@@ -152,8 +149,13 @@ PARSERS = {
             ["x", "y", [], {"skip": 7, "limit": 0}],
             DiffTargets(first="x", second="y", page=DiffPage(7, 0)),
         ),
-        ("activity", ["-10m", "latest"], FindActivity(from_ms=3_000_000, to_ms=3_600_000, step_ms=60_000, file=CACHE)),
-        ("activity", ["-10m", "-1m", 5], FindActivity(from_ms=3_000_000, to_ms=3_540_000, step_ms=5_000, file=CACHE)),
+        ("activity", ["-10m", "latest"], FindActivity(from_ms=3_000_000, to_ms=3_600_000, step_ms=60_000)),
+        (
+            "activity",
+            ["-1m", "latest", 5, {"whole_days": False}],
+            FindActivity(from_ms=3_540_000, to_ms=3_600_000, step_ms=5_000, whole_days=False),
+        ),
+        ("activity", ["-10m", "-1m", 5], FindActivity(from_ms=3_000_000, to_ms=3_540_000, step_ms=5_000)),
     ],
 )
 def test_key_parsing_and_defaults(table, key, expected):

@@ -395,8 +395,6 @@ def test_table_created_within_log_needs_no_image(server, tmp_path):
 
 
 def test_chunks_are_bounded(server, tmp_path, monkeypatch):
-    for module in (row_histories, undo_targets):
-        monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
     """The server reverts a chunk without yielding to other writers."""
     log = server.own_log(tmp_path / "log")
     for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [2] * 5)):

@@ -9,6 +9,7 @@ import pytest
 
 from rewinddb.backup.recovery.queries import undo_targets
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog, TouchedKeys, UndoFilter, UndoTargets, write_position
+from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import Kind
@@ -121,10 +122,10 @@ def test_scan_starts_one_origin_window_before_oldest_query(
     assert targets_of(past, "7", owner="anna").positions
     monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 1)
     assert brief(targets_of(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
-    monkeypatch.setattr(undo_targets, "PROGRESS_EVERY", 2)
+    monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 2)
     pipe = RecordingPipe()
     assert targets_of(past, "3", progress=pipe.step, owner="bob").positions
-    assert pipe.steps == [("log", 0, 5), ("log", 2, 5), ("log", 4, 5)]
+    assert pipe.steps == [("log", 2, 5), ("log", 4, 5)]
 
 
 def test_positions_count_all_rows_of_entry(past: ScriptedHistory) -> None:

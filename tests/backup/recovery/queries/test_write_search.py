@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
-from rewinddb.backup.recovery.queries import write_groups, write_search
+from rewinddb.backup.recovery.queries import write_groups
 from rewinddb.backup.recovery.queries.write_groups import MAX_GAP_MS
 from rewinddb.backup.recovery.reading import history as history_module
+from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.vaults.format.plan import NoBaseImage
 from rewinddb.model import origin
@@ -454,27 +455,11 @@ def test_truncated_log_rejects_only_unknown_tables(small: ScriptedHistory) -> No
     assert asked(small, tables=["shop.never"])["writes"] == []
 
 
-@pytest.mark.parametrize("limit", ["WINDOW_ENTRIES", "WINDOW_BYTES"])
-def test_rows_older_than_one_origin_window_are_not_decoded(
-    small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch, limit: str
-) -> None:
-    """Catalog changes among them are decoded, and a new leader's entry does not end the search."""
-    small.write(rename_table(1, "renamed"))
-    small.write()
-    unreadable = small.write((PUT_ROW, 1, b"key", b"{}", 7))  # an invalid mark
-    for _ in range(4):
-        last = small.by(WritingQuery(*ANNA, "update"), put_row(1, 1))
-    sizes = {"WINDOW_ENTRIES": 3, "WINDOW_BYTES": sum(len(entry[3]) for entry in small.log[unreadable:-1])}
-    monkeypatch.setattr(write_search, limit, sizes[limit])
-    [reported] = asked(small, from_ms=last * 1000)["writes"]
-    assert (reported["query"], reported["user"], reported["tables"]) == (str(last), "anna", ["shop.renamed"])
-
-
-def test_progress_stops_at_end_of_time_range(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(write_search, "PROGRESS_EVERY", 2)
+def test_progress_is_reported(small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 2)
     pipe = RecordingPipe()
     assert names(asked(small.fill(9), line=pipe, to_ms=6500)) == list("65432")
-    assert pipe.steps == [("log", 1, 8), ("log", 3, 8), ("log", 5, 8)]
+    assert pipe.steps == [("log", 3, 8), ("log", 5, 8), ("log", 7, 8)]
 
 
 def test_log_is_read_from_image_one_origin_window_earlier(

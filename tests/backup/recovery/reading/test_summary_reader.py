@@ -11,7 +11,7 @@ import pytest
 from rewinddb.backup.recovery.queries import write_groups, write_series
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
-from rewinddb.backup.recovery.reading import local_filters, summary_reader
+from rewinddb.backup.recovery.reading import history, local_filters, summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
@@ -106,12 +106,17 @@ def test_summarized_segments_are_not_read(tmp_path: Path) -> None:
     assert (found["between"], found["after"]["rows"], found["after"]["searched_to"]) == (3, 46, None)
 
 
-def test_undo_says_where_its_search_ends(tmp_path: Path) -> None:
+def test_undo_says_where_its_search_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     past = routine(tmp_path, 90)
     log = past.own_log(31, checkpoints=[30])
     for archived_index, searched_to in ((31, None), (30, second(31))):
         before = read_histories(tmp_path, log, QueryId(40), archived_index=archived_index).events["targets"]["before"]
         assert (before["rows"], before["searched_to"]) == (9, searched_to)
+    past.image(30)
+    past.damage(past.ship((1, 30), (31, 90))[0])
+    monkeypatch.setattr(history, "WINDOW_ENTRIES", 1)
+    found = read_histories(tmp_path, None, QueryId(40), vault=past.access).events["targets"]
+    assert (found["before"]["searched_to"], found["after"]["searched_to"]) == (second(40), None)
 
 
 @pytest.mark.parametrize("pause_ms", [0, 1 << 31])

@@ -3,7 +3,6 @@
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.queries import unselected_writes
 from rewinddb.cli.undo_report import format_undo
 from tests.backup.service.fake_server import SYSTEM
 from tests.backup.service.undo.test_undo import ITEMS, undo, written
@@ -86,19 +85,6 @@ def test_writes_of_the_same_shape_outside_the_selection_are_counted(shop):
     [warning] = undo(shop, queries[2], queries[4], dry_run=True)["warnings"]
     assert all(part in warning for part in ("2 rows before", "1 row during", "3 rows after", "writes test.items"))
     assert undo(shop, *queries, dry_run=True)["warnings"] == []
-
-
-def test_search_that_ends_early_says_so_and_still_sees_the_newest_writes(shop, monkeypatch):
-    monkeypatch.setattr(unselected_writes, "FIRST_BLOCK_ENTRIES", 4)
-    monkeypatch.setattr(unselected_writes, "MIN_BUDGET", 50_000)
-    queries = []
-    for key in range(3):
-        for number in range(40):
-            shop.ask(ITEMS.get(7).update({"seen": number}))
-        queries.append(save(shop, key, price=0))
-    done = undo(shop, queries[1], dry_run=True)
-    assert "at least 1 row after" in done["warnings"][0]
-    assert any(line.startswith("The log before") for line in format_undo(done))
 
 
 def test_preview_of_a_period_ends_at_the_present(shop):
