@@ -14,6 +14,7 @@ from itertools import islice
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
 from rethinkdb import r
 
 from benchmarks import closed_loop
@@ -94,8 +95,8 @@ def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int
             if not batch:
                 return
             for at in range(0, len(batch), 1000):
-                log.append(batch[at : at + 1000], log.initial_state()[0]._replace(commit=batch[at].index), None)
-            log.defer_commit(log.initial_state()[0]._replace(commit=log_index))
+                log.append(batch[at : at + 1000], replace(log.initial_state()[0], commit=batch[at].index), None)
+            log.defer_commit(replace(log.initial_state()[0], commit=log_index))
             for at in range(0, len(batch), SEGMENT_ENTRIES):
                 _archive(vault, unarchived + batch[at : at + SEGMENT_ENTRIES])
                 unarchived = []

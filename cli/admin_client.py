@@ -95,8 +95,8 @@ class AdminClient:
         def show_progress(bar: ProgressBar) -> None:
             with suppress(ToolFailed), AdminClient(self._server) as client:  # releases up to 0.7.0 refuse this key
                 while not is_done.wait(SEARCH_POLL_S):
-                    percent = client.lookup(table, ["progress", key])["percent"] or 0
-                    bar.add(parts=max(int(percent * PROGRESS_STEPS / 100) - bar.parts, 0))
+                    if (percent := client.lookup(table, ["progress", key])["percent"]) is not None:
+                        bar.add(parts=int(percent * PROGRESS_STEPS / 100) - bar.parts)
 
         with ProgressBar("reading the log", PROGRESS_STEPS, has_rows=False) as bar:
             threading.Thread(target=show_progress, args=(bar,), daemon=True).start()

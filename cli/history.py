@@ -54,7 +54,9 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
         if opened is None and data_dir is None:
             options = [] if limit is None else [{"limit": limit}]
             with AdminClient(server) as client:
-                result = client.lookup("history", [name.database, name.table, parse_key(key), *options])
+                result = client.search(
+                    "history", [name.database, name.table, parse_key(key), *options], quiet=output.quiet
+                )
         else:
             result = _read_history_locally(opened, data_dir, table, parse_key(key), limit)
         output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
@@ -144,7 +146,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
-                result = client.lookup("differences", [start, end, list(names)])
+                result = client.search("differences", [start, end, list(names)], quiet=output.quiet)
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]

@@ -67,23 +67,23 @@ def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **fl
                 raise BadSetting("--key needs exactly one table: name it as DB.TABLE.")
             request["key"] = parse_key(key)
         is_folded = not (flags["each"] or flags["largest"] or output.as_json)
-        result = (_read_folded if is_folded else _read_writes)(client, since, until, request)
+        result = (_read_folded if is_folded else _read_writes)(client, output, since, until, request)
         hint = [] if key is None or result["writes"] else string_key_hint(key)
         output.done(format_writes(result, terminal_width()) + hint, result)
 
 
-def _read_folded(client: AdminClient, since: str, until: str, request: Row) -> Row:
+def _read_folded(client: AdminClient, output: Output, since: str, until: str, request: Row) -> Row:
     try:
-        return _read_writes(client, since, until, {**request, "fold": True})
+        return _read_writes(client, output, since, until, {**request, "fold": True})
     except ToolFailed as error:
         if NO_FOLDING not in error.message:
             raise
-    return _read_writes(client, since, until, request)
+    return _read_writes(client, output, since, until, request)
 
 
-def _read_writes(client: AdminClient, since: str, until: str, request: Row) -> Row:
+def _read_writes(client: AdminClient, output: Output, since: str, until: str, request: Row) -> Row:
     """Raises ToolFailed if the request names a table, database or user that is not known."""
-    result: Row = client.lookup("writes", [since, until, request])
+    result: Row = client.search("writes", [since, until, request], quiet=output.quiet)
     if unknown := result.get("unknown"):
         raise ToolFailed(
             f"There is no {' and no '.join(unknown)}, and the log of that period does not mention it.",
@@ -100,7 +100,7 @@ def _restore_command(hint: str) -> str:
 def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoReturn:
     """Prints the drops of a table, or of a database and its tables, newest first."""
     with AdminClient(server) as client:
-        result = _read_writes(client, EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True})
+        result = _read_writes(client, output, EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True})
     drops = [
         {
             "drop": change["log_index"],

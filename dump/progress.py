@@ -22,7 +22,7 @@ _REFRESH_S = 0.2
 class ProgressBar:
     """A thread-safe progress bar that counts rows and `parts`, the unit of its length. `show` is False for --quiet."""
 
-    def __init__(self, title: str, total_parts: int | None, show: bool = True) -> None:
+    def __init__(self, title: str, total_parts: int | None, show: bool = True, *, has_rows: bool = True) -> None:
         self.rows = 0
         self.parts = 0
         self._total_parts = total_parts
@@ -40,7 +40,7 @@ class ProgressBar:
                 TextColumn("  {task.description}", markup=False),
                 BarColumn(),
                 TextColumn("{task.percentage:>3.0f}%"),
-                TextColumn("{task.fields[rows]:,} rows, {task.fields[rate]:,.0f}/s"),
+                TextColumn("{task.fields[rows]:,} rows, {task.fields[rate]:,.0f}/s" if has_rows else ""),
                 TimeRemainingColumn(),
             )
             self._progress = Progress(*columns, console=Console(stderr=True), refresh_per_second=5, transient=True)

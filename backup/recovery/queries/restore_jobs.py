@@ -273,14 +273,14 @@ class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", f
 def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
     source = request.source
     if source.vault is not None and source.log is not None and request.limit is not None:
-        history = replace_fields(source, vault=None).open()
+        history = replace(replace_fields(source, vault=None).open(), progress=pipe.step)
         with suppress(OutsideHistory, LogSegmentReleased, CheckpointDeleted):  # the vault may have it
             found = _search_versions(request, history, spans := history.spans())
             if _needs_no_older_history(found, spans, request.limit) or source.log.first_index == 1:
                 return _history_row(request, found)
             if request.is_local:
                 return replace_fields(_history_row(request, found), more=True)
-    history = source.open(StopPoint(index=0))
+    history = replace(source.open(StopPoint(index=0)), progress=pipe.step)
     with reporting_damaged_images(), reporting_damaged_manifests(history, (NoBaseImage, OutsideHistory)):
         return _history_row(request, _search_versions(request, history, history.spans()))
 
@@ -341,7 +341,7 @@ class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=T
 def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
     source = request.source
     targets = [parse_recovery_target(text, source.now_ms) for text in (request.first, request.second)]
-    history = source.open_for_plans()
+    history = replace(source.open_for_plans(), progress=pipe.step)
     with reporting_damaged_images(), reporting_damaged_manifests(history):
         first, second = (resolve_stop(history.contents, target, history.log) for target in targets)
         with _explaining_unknown_tables(history.plan(first).image):

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.erased_rows import hide_in_log, hide_in_rows
 from rewinddb.backup.recovery.reading.foreign_erasures import hiding_all_versions, inherited_erasures
 from rewinddb.backup.recovery.reading.growing_log import follow_log
@@ -19,9 +20,10 @@ from rewinddb.backup.recovery.reading.image_rows import ImageRows, VaultRows
 from rewinddb.backup.recovery.reading.joined_log import JoinedLog
 from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog, LocalLogInfo
 from rewinddb.backup.recovery.reading.log_entries import ForkedLog, VaultLog
+from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
-from rewinddb.backup.vaults.format.log import Log
+from rewinddb.backup.vaults.format.log import Entries, Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
@@ -53,6 +55,7 @@ class History:
         vaults: where the base backups are, by cluster ID.
         local: the part that needs no vault, if this history has both.
         follow: see `RestoreSource`.
+        progress: receives the position of each reader in the log.
     """
 
     contents: HistoryListing
@@ -63,6 +66,7 @@ class History:
     erasing_ids: Collection[str] = ()
     local: History | None = None
     follow: FollowLog | None = None
+    progress: Progress | None = None
 
     @cached_property
     def erased(self) -> ErasureList:
@@ -70,7 +74,14 @@ class History:
 
     @property
     def log(self) -> Log:
-        return hide_in_log(self.erased, self._log)
+        return hide_in_log(self.erased, TransformedLog(self._log, self._reporting) if self.progress else self._log)
+
+    def _reporting(self, entries: Entries) -> Entries:
+        first = self._log.ranges.after(0) or 0
+        for entry in entries:
+            if self.progress and entry.log_index % PROGRESS_EVERY == 0:
+                self.progress("log", entry.log_index - first, self._log.ranges.last - first)
+            yield entry
 
     @property
     def backups(self) -> list[ImageManifest]:

@@ -2,7 +2,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import type { DocumentHistory } from '../reql/rows';
-import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
 import { formatDocument } from '../state/document_text';
@@ -11,9 +10,10 @@ import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
 import { usePermissions } from '../state/permissions';
 import { isAdmin } from '../state/server';
-import { fetchViewed, fetchNow } from '../state/session';
+import { fetchViewed } from '../state/session';
 import { useUnsaved } from '../state/unsaved';
 import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
+import { SearchProgress, search } from './log_search';
 import { Changes, Tree } from './document';
 import { DocumentEditor } from './document_editor';
 import { EraseDialog, canErase } from './erase';
@@ -83,7 +83,7 @@ export function Drawer({
   // Opening a document does not search the vaults.
   const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
   const past = useQuery(
-    async signal => (hasVersions ? fetchNow<DocumentHistory>(system('history').get(historyKey), {}, signal) : null),
+    async signal => (hasVersions ? search<DocumentHistory>('history', historyKey, signal) : null),
     [docRef, now, limit],
   );
   useEffect(() => {
@@ -179,6 +179,7 @@ export function Drawer({
           <h3>Versions</h3>
           {!hasVersions && <p class="muted">Only admin can view earlier versions.</p>}
           {hasVersions && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
+          <SearchProgress table="history" />
           <ErrorMessage error={past.error} />
           <Gaps gaps={past.value?.not_in_step} />
           {past.value && (

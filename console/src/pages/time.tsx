@@ -4,11 +4,12 @@ import { droppedTables } from '../data/undrop';
 import { Choice, Empty, ErrorMessage } from '../components/controls';
 import { EraseDialog } from '../components/erase';
 import { RestoreDialog, type RestoreRequest } from '../components/restore';
+import { SearchProgress } from '../components/log_search';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
 import { go, href, viewAt, viewedMs, path, setParams, query } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import { activityError, hasHistory, span } from '../state/activity';
+import { activityError, hasHistory, refreshActivity, span } from '../state/activity';
 import { useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
 import { Comparison } from '../time/comparison';
@@ -61,6 +62,20 @@ function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }
   );
 }
 
+function ActivityStatus() {
+  return (
+    <>
+      <SearchProgress table="activity" />
+      <ErrorMessage error={activityError.value} />
+      {activityError.value && (
+        <button class="button" style={{ alignSelf: 'start' }} onClick={refreshActivity}>
+          Load the timeline
+        </button>
+      )}
+    </>
+  );
+}
+
 export default function Time() {
   const [, name] = path.value;
   if (isAdmin.value && name === undefined) return <Past />;
@@ -77,11 +92,8 @@ function Past() {
     return (
       <div class="page">
         <h1>Time</h1>
-        {activityError.value ? (
-          <ErrorMessage error={activityError.value} />
-        ) : (
-          <p class="muted">Loading the history …</p>
-        )}
+        {!activityError.value && <p class="muted">Loading the history …</p>}
+        <ActivityStatus />
       </div>
     );
   if (!hasHistory.value)
@@ -113,7 +125,7 @@ function Past() {
           ]}
         />
       </header>
-      <ErrorMessage error={activityError.value} />
+      <ActivityStatus />
       <Timeline
         chosen={mode === 'one' ? at : start}
         until={mode === 'one' ? undefined : at}

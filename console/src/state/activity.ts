@@ -1,10 +1,10 @@
 // Write activity since the earliest restorable time, for the time bar and the Time page.
 import { computed, effect, signal, untracked } from '@preact/signals';
-import type { ActivityReport } from '../reql/rows';
-import { system } from '../reql/terms';
+import { Cancelled, search } from '../components/log_search';
+import type { ActivityReport, LargeWriteRow } from '../reql/rows';
 import { openBranch } from './branch';
 import { isAdmin, recoveryWindow } from './server';
-import { fetchNow, session } from './session';
+import { session } from './session';
 import { loadUndos } from './undos';
 
 export interface Range {
@@ -22,6 +22,8 @@ const MINUTE = 60_000,
 const RETRY_MS = 15_000;
 const STORAGE_KEY = 'rewinddb.console.activity';
 const YEAR = 366 * 24 * 60 * MINUTE;
+const OVERLAP_MS = 10 * MINUTE; // is counted again, for the writes that were still running
+const ROUTINE_TIMES = 3;
 
 /** The bucket size in seconds that gives at most STEPS buckets. Only short spans get buckets below a minute. */
 function stepOf(spanMs: number): number {
@@ -34,8 +36,49 @@ function stepOf(spanMs: number): number {
 export async function activityOf(low: number, high: number, signal?: AbortSignal): Promise<Span> {
   const stepS = stepOf(high - low);
   const key = [new Date(low).toISOString(), new Date(high).toISOString(), stepS];
-  const activity = await fetchNow<ActivityReport>(system('activity').get(key), {}, signal);
+  const activity = await search<ActivityReport>('activity', key, signal);
   return { low, high, stepMs: stepS * 1000, activity };
+}
+
+/** Keeps the largest query and the largest loop of each shape and day, in the server's order. */
+function mergeLarge(writes: LargeWriteRow[]): LargeWriteRow[] {
+  const size = (one: LargeWriteRow): number => one.changed + one.deleted;
+  const tier = (one: LargeWriteRow): number => (one.queries <= 1 ? 0 : one.times < ROUTINE_TIMES ? 1 : 2);
+  const largest = new Map<string, LargeWriteRow>();
+  for (const write of writes) {
+    const key = JSON.stringify([write.time.slice(0, 10), write.user, write.text, write.queries > 1]);
+    const other = largest.get(key) ?? write;
+    largest.set(key, { ...(size(write) > size(other) ? write : other), times: Math.max(write.times, other.times) });
+  }
+  return [...largest.values()].sort((a, b) => tier(a) - tier(b) || size(b) - size(a));
+}
+
+/** Extends a span to `high`, for which the server reads only the newest log. Null if all has to be loaded again. */
+async function extend({ low, high: end, stepMs, activity: old }: Span, high: number): Promise<Span | null> {
+  const kept = Math.floor((end - OVERLAP_MS - low) / stepMs);
+  if (!old?.is_complete || !old.since || kept <= 0 || high <= end || stepMs < MINUTE || high - low > 4 * STEPS * stepMs)
+    return null;
+  // The first step of a report also counts the start of its first minute, so it is requested but not used.
+  const from = low + (kept - 1) * stepMs;
+  const key = [new Date(from).toISOString(), new Date(high).toISOString(), stepMs / 1000, { whole_days: false }];
+  const tail = await search<ActivityReport>('activity', key).catch((error: Error) => {
+    if (error.message.includes('is read with get')) return null; // a leader of 0.7, which has its own cache
+    throw error;
+  });
+  if (!tail?.since || tail.since < old.since || tail.log_index < old.log_index) return null;
+  const since = Date.parse(tail.since);
+  const expired = Math.max(Math.ceil((since - low) / stepMs), 0);
+  const isKept = (time: string): boolean => Date.parse(time) >= since && Date.parse(time) < from;
+  const join = (name: 'written' | 'deleted') => [...old[name].slice(0, kept), ...tail[name].slice(1)].slice(expired);
+  const activity = {
+    ...tail,
+    written: join('written'),
+    deleted: join('deleted'),
+    drops: [...old.drops.filter(drop => isKept(drop.time)), ...tail.drops],
+    gaps: [...old.gaps.filter(([, until]) => isKept(until)), ...tail.gaps],
+    large: mergeLarge([...old.large.filter(write => Date.parse(write.time) >= since), ...tail.large]),
+  };
+  return { low: low + expired * stepMs, high, stepMs, activity };
 }
 
 const loaded = signal<Span | null>(null);
@@ -50,14 +93,21 @@ export const hasHistory = computed(
   () => span.value !== null && (loaded.value === null || loaded.value.activity?.since != null),
 );
 
+async function loadAll(high: number): Promise<Span> {
+  // The server's own history may reach further back than the vaults, so only its report has the start.
+  const low = loaded.value?.low ?? recoveryWindow.value?.since ?? high - 60 * MINUTE;
+  // A report of the future costs little.
+  const isShort = high - low <= 60 * MINUTE;
+  const found = await (isShort ? activityOf(low, high) : activityOf(high + YEAR, high + YEAR + MINUTE));
+  const since = found.activity?.since ? Math.max(Date.parse(found.activity.since), high - 10 * YEAR) : low;
+  const start = since < high ? since : low;
+  return start === found.low ? found : activityOf(start, high);
+}
+
 async function load(): Promise<void> {
   const high = Date.now();
   await loadUndos();
-  // The server's own history may reach further back than the vaults, so only its report has the start.
-  const low = loaded.value?.low ?? recoveryWindow.value?.since ?? high - 60 * MINUTE;
-  let found = await activityOf(low, high);
-  const since = found.activity?.since ? Math.max(Date.parse(found.activity.since), high - 10 * YEAR) : low;
-  if (since !== low && since < high) found = await activityOf(since, high);
+  const found = (loaded.value && (await extend(loaded.value, high))) ?? (await loadAll(high));
   loaded.value = found;
   try {
     sessionStorage.setItem(STORAGE_KEY, JSON.stringify(found));
@@ -76,15 +126,22 @@ function loadStored(): Span | null {
 }
 
 let timer: ReturnType<typeof setTimeout> | undefined;
+let isLoading = false,
+  isOutdated = false; // another poll was due meanwhile
 
 async function poll(): Promise<void> {
   clearTimeout(timer);
   if (document.hidden || !isAdmin.value || openBranch !== null) return;
+  if (activityError.value instanceof Cancelled) return;
+  isOutdated = isLoading;
+  if (isLoading) return;
+  isLoading = true;
   activityError.value = await load().then(
     () => undefined,
     (error: Error) => error,
   ); // the previous activity stays
-  clearTimeout(timer);
+  isLoading = false;
+  if (isOutdated) return poll();
   timer = setTimeout(
     poll,
     loaded.value?.activity?.is_complete === false ? 2000 : activityError.value ? RETRY_MS : MINUTE,
@@ -95,6 +152,7 @@ const ARCHIVE_DELAY_MS = 2500; // the time after which a write has normally been
 
 /** Reloads the activity, for example after a table was dropped or a vault was added. */
 export function refreshActivity(): void {
+  activityError.value = undefined;
   void poll();
   setTimeout(() => void poll(), ARCHIVE_DELAY_MS);
 }

@@ -6,14 +6,14 @@ import { Changes } from '../components/document';
 import { Drawer } from '../components/drawer';
 import { Gaps } from '../components/gaps';
 import { iso } from '../components/strip';
+import { SearchProgress, search } from '../components/log_search';
 import type { DiffReport, TableReport } from '../reql/rows';
-import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href } from '../state/route';
 import { closeDocument, openDocument, opened } from '../state/open_document';
 import { shippedIndex } from '../state/server';
-import { fetchNow } from '../state/session';
 
+const QUICK_MS = 2000;
 const ROWS = 50;
 
 function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
@@ -25,10 +25,7 @@ function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
     [name],
     { rows: true, skip: page * ROWS, limit: ROWS },
   ];
-  const { value, error, isLoading } = useQuery(
-    signal => fetchNow<DiffReport>(system('differences').get(key), {}, signal),
-    key,
-  );
+  const { value, error, isLoading } = useQuery(signal => search<DiffReport>('differences', key, signal), key);
   const found = value?.tables[0];
   const total = table.inserted + table.deleted + table.changed;
   const [db = '', tableName = ''] = name.split('.');
@@ -75,15 +72,16 @@ function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
 
 export function Comparison({ from, to }: { from: number; to: number | null }) {
   const ends = [iso(from), to === null ? 'latest' : iso(to)];
-  const { value, error, isLoading, reload } = useQuery(
-    signal => fetchNow<DiffReport>(system('differences').get([...ends, [], { limit: 0 }]), {}, signal),
-    ends,
-  );
-  // A comparison with the present is reloaded when more of the log has been archived.
+  const { value, error, isLoading, reload } = useQuery(async signal => {
+    const began = Date.now();
+    const report = await search<DiffReport>('differences', [...ends, [], { limit: 0 }], signal);
+    return { ...report, isQuick: Date.now() - began < QUICK_MS };
+  }, ends);
+  // A quick comparison with the present is reloaded when more of the log has been archived.
   const hasMore = to === null && value !== undefined && shippedIndex.value > value.to.log_index;
   useEffect(() => {
-    if (hasMore) reload();
-  }, [hasMore, shippedIndex.value]);
+    if (hasMore && value.isQuick && !isLoading && !error) reload();
+  }, [hasMore, shippedIndex.value, value?.to.log_index]);
   const [open, setOpen] = useState<string>();
   return (
     <section class="card" aria-busy={isLoading}>
@@ -95,6 +93,12 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
       </header>
       <ErrorMessage error={error} />
       {isLoading && !value && <p class="muted">Comparing …</p>}
+      <SearchProgress table="differences" />
+      {!isLoading && (error || (hasMore && !value.isQuick)) && (
+        <button class="button" onClick={reload}>
+          Refresh
+        </button>
+      )}
       <Gaps gaps={value?.not_in_step} />
       {value && !value.tables.length && <p>No table differs between these two times.</p>}
       {value && value.tables.length > 0 && (

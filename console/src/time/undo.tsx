@@ -189,6 +189,7 @@ export function UndoPage({ name }: { name: string }) {
             <div class="grow stack tight">
               <p class="muted">Reading its changes and later writes …</p>
               <Meter percent={progress?.percent ?? 0} label="Progress of the preview" />
+              <a href={href(['time'])}>Cancel</a>
             </div>
           )}
         </section>

@@ -1,13 +1,13 @@
 // The query history: recent write queries with their users, each linked to its undo page.
 import { plural, msOf, formatTime } from '../format';
 import { Empty, ErrorMessage } from '../components/controls';
+import { SearchProgress, search } from '../components/log_search';
 import type { WriteRow, WritesReport } from '../reql/rows';
-import { r, system } from '../reql/terms';
 import { openBranch } from '../state/branch';
 import { useQuery } from '../state/query';
 import { href, setParams, query } from '../state/route';
 import { isAdmin } from '../state/server';
-import { fetchNow, session } from '../state/session';
+import { session } from '../state/session';
 import { loadUndos, undoneQueries } from '../state/undos';
 import { urlOf, describeAddresses, describeCounts, labelOf } from '../state/writes';
 
@@ -25,8 +25,7 @@ const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
 
 /** A leader before version 0.6 cannot fold the list. */
 async function loadWrites(since: string, options: object, signal: AbortSignal): Promise<WritesReport> {
-  const load = (given: object) =>
-    fetchNow<WritesReport>(system('writes').get(r.expr([since, 'latest', given])), {}, signal);
+  const load = (given: object) => search<WritesReport>('writes', [since, 'latest', given], signal);
   try {
     return await load({ ...options, fold: true });
   } catch (error) {
@@ -82,7 +81,7 @@ export function WritesPage() {
     ...(user ? { user } : {}),
     ...(tables ? { tables: listOf(tables) } : {}),
   };
-  const { value, error, isLoading } = useQuery(signal => loadWrites(since, options, signal), [since, options], 10);
+  const { value, error, isLoading, reload } = useQuery(signal => loadWrites(since, options, signal), [since, options]);
   return (
     <div class="page">
       <header class="stack tight">
@@ -116,9 +115,13 @@ export function WritesPage() {
           value={tables}
           onChange={event => setParams({ tables: event.currentTarget.value || null })}
         />
+        <button class="button" disabled={isLoading} onClick={reload}>
+          Refresh
+        </button>
       </div>
       <ErrorMessage error={error} />
       {!value && isLoading && <p class="muted">Reading the log …</p>}
+      <SearchProgress table="writes" />
       {value && !value.writes.length && <Empty title="No writes" />}
       {value && value.writes.length > 0 && (
         <ul class="card list writes">
