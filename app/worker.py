@@ -7,6 +7,7 @@ the fork server, which forks one worker per job. A job's module is imported only
 from __future__ import annotations
 
 import errno
+import gc
 import json
 import os
 import shutil
@@ -87,6 +88,7 @@ JOBS: Final = {
 }
 """Maps the tag of each request to the module that has a handler of that name."""
 
+LOG_SEARCHES: Final = ("update_filters", "find_writes", "find_activity", "read_row_histories")
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
     "find_other_owner": LOW_LATENCY_NICENESS,
@@ -171,6 +173,8 @@ def _run_job_on_stdio() -> int:
     request = json.loads(sys.stdin.buffer.readline() or b"{}")
     threading.Thread(target=receive, name="commands", daemon=True).start()
     _lower_priority(NICENESS_OF.get(request.get("job"), NICENESS))
+    if request.get("job") in LOG_SEARCHES:
+        gc.set_threshold(100_000)  # they keep many small objects, none of them in cycles
     return run_job(request, send, commands)
 
 

@@ -9,7 +9,7 @@ Invariant: a folded group has all row writes of its shape in its range, because 
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import nlargest
 from operator import attrgetter, itemgetter
@@ -120,6 +120,10 @@ class FoldingGrouper(WriteGrouper):
 
     def is_folded(self, origin: Origin) -> bool:
         return origin.shape in self._shapes and self._shapes[origin.shape].folded is not None
+
+    def series_key(self, origin: Origin) -> Hashable:
+        is_counted = self.is_folded(origin) and origin.address in self._shapes[origin.shape].totals.addresses
+        return origin.shape if is_counted else origin
 
     def may_omit(self, groups: int) -> bool:
         return False

@@ -9,7 +9,7 @@ Memory is bounded: beyond the requested number of groups, the lowest-ranking one
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import chain
@@ -148,20 +148,28 @@ class WriteGrouper:
         """Records a write that the filter hides. `is_first` means that the query's whole first entry is hidden."""
         if (group := self._covering(query, origin)) is not None:
             group.is_filtered = True
-        if len(self._newest_hidden) >= MAX_ACTIVE:
-            self._forgotten_hidden = max(self._forgotten_hidden, *self._newest_hidden.values())
-            self._newest_hidden.clear()
-        self._newest_hidden[origin] = max(self._newest_hidden.get(origin, NO_QUERY), query)
+        self.hide_newest({origin: max(self._newest_hidden.get(origin, NO_QUERY), query)})
         if is_first:
             if len(self._uncounted) >= MAX_ACTIVE:
                 self._uncounted.clear()
             self._uncounted[query] = None
+
+    def hide_newest(self, queries: Mapping[Origin, QueryId]) -> None:
+        """Records the newest query of some origins that has hidden writes."""
+        if len(self._newest_hidden) >= MAX_ACTIVE:
+            self._forgotten_hidden = max(self._forgotten_hidden, *self._newest_hidden.values())
+            self._newest_hidden.clear()
+        self._newest_hidden.update(queries)
 
     def note_size(self, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
         """Records how many rows a query has written up to an entry. Only folding needs that."""
 
     def is_folded(self, origin: Origin) -> bool:
         return False
+
+    def series_key(self, origin: Origin) -> Hashable:
+        """Origins with the same key need no longer be told apart."""
+        return origin
 
     def close(self, origin: Origin) -> None:
         """Lets the origin's next query begin a group."""

@@ -6,6 +6,7 @@ came from the log, and the others at once. Of very many groups, those that canno
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
 from itertools import islice
@@ -13,6 +14,7 @@ from typing import Final
 
 import numpy as np
 
+from rewinddb.backup.recovery.queries.write_folding import FoldingGrouper
 from rewinddb.backup.recovery.queries.write_groups import MAX_ACTIVE, MAX_GAP_MS, QueryForm, WriteGrouper
 from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns, differs, distinct, query_number
 from rewinddb.model.origin import Origin, QueryEffects, QueryId
@@ -34,7 +36,7 @@ class SeriesCounter:
         self._count = count
         self._is_each = is_each
         self._hides = hides
-        self._step = FIRST_RECORDS
+        self._step = FIRST_RECORDS if isinstance(groups, FoldingGrouper) else sys.maxsize
         self._begun: deque[tuple[Column, Column]] = deque()  # recent queries, and the shown rows of their first records
         self._begun_count = 0
 
@@ -65,6 +67,10 @@ class SeriesCounter:
         shown = columns.by_pattern(sizes.__getitem__)
         self._remember(columns.query[~columns.is_continued], shown[~columns.is_continued])
 
+        columns, shown = self._without_hidden_origins(columns, shown)
+        if not len(columns):
+            return
+        columns = columns.merge_origins(groups.series_key)
         order = columns.origin.argsort(kind="stable")
         columns, shown = columns[order], shown[order]
         written = columns.by_pattern(lambda pattern: pattern.rows())
@@ -118,6 +124,13 @@ class SeriesCounter:
         if len(queries):
             self._begun.append((queries, rows))
             self._begun_count += len(queries)
+
+    def _without_hidden_origins(self, columns: QueryColumns, shown: Column) -> tuple[QueryColumns, Column]:
+        """Of an origin whose queries are all new and hidden, the groups need only the newest."""
+        is_kept = np.isin(columns.origin, distinct(columns.origin[(shown > 0) | columns.is_continued]))
+        if self._hides:
+            self._groups.hide_newest(columns[~is_kept].newest_queries())
+        return columns[is_kept], shown[is_kept]
 
     def _divide(self, columns: QueryColumns, shown: Column, written: Column) -> tuple[Column, Column]:
         """Returns where each series starts in records that are sorted by origin, and whether it is a whole group."""

@@ -33,7 +33,7 @@ from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
 from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record
 
-RUN_BYTES: Final = 1 << 20  # of log per filter; at most this much at the end of the log has none
+RUN_BYTES: Final = 1 << 20  # of log per filter
 ENTRY_COST_BYTES: Final = 1024  # counted for each entry too, because many small ones take longer to read
 READ_BYTES: Final = 64 << 10
 MAX_FRAME_BYTES: Final = 256 << 20

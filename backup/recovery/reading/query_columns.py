@@ -5,8 +5,8 @@ Import this module only when there are summaries to read: NumPy costs a process 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import cache
 from itertools import groupby
 from typing import Any, Final, NamedTuple
@@ -125,13 +125,27 @@ class QueryColumns:
     def shapes(self) -> set[tuple[str, str]]:
         return {self.origin_of(number).shape for number in distinct(self.origin)}
 
+    def merge_origins(self, key: Callable[[Origin], Hashable]) -> QueryColumns:
+        """Replaces origins that have the same key by one of them."""
+        chosen: dict[Hashable, int] = {}
+        origin = _looked_up(
+            self.origin, lambda one: chosen.setdefault(key(self.origin_of(one)), one), self.origin.dtype.type
+        )
+        return replace(self, origin=origin)
+
+    def newest_queries(self) -> dict[Origin, QueryId]:
+        newest = np.zeros(int(self.origin.max(initial=0)) + 1, np.int64)
+        np.maximum.at(newest, self.origin, self.query)
+        present = np.flatnonzero(newest)
+        return dict(zip(map(self.origin_of, present.tolist()), _query_ids(newest[present]), strict=True))
+
     def last_of_each(self) -> QueryColumns:
         """Returns the last record of each origin and pattern, in log order."""
         pairs = self.origin.astype(np.int64) * len(self.patterns) + self.pattern
         return self[np.sort(len(self) - 1 - np.unique(pairs[::-1], return_index=True)[1])]
 
     def records(self) -> list[QueryRecord]:
-        queries = map(QueryId, self.first_entry.tolist(), (self.query & (1 << POSITION_BITS) - 1).tolist())
+        queries = _query_ids(self.query)
         origins, patterns = map(self.origin_of, self.origin.tolist()), self.pattern.tolist()
         return list(map(QueryRecord, self.log_index.tolist(), self.time_ms.tolist(), queries, origins, patterns))
 
@@ -141,6 +155,10 @@ class QueryColumns:
 
 def query_number(query: QueryId) -> int:
     return query.entry << POSITION_BITS | query.position
+
+
+def _query_ids(numbers: Column) -> Iterator[QueryId]:
+    return map(QueryId, (numbers >> POSITION_BITS).tolist(), (numbers & (1 << POSITION_BITS) - 1).tolist())
 
 
 def distinct(numbers: Column) -> list[int]:

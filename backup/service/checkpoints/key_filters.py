@@ -17,6 +17,7 @@ from rewinddb.server.jobs.pipe import SimplePipe
 log = logging.getLogger("rewinddb.backup")
 
 RETRY_S: Final = 60.0
+MIN_RUNS: Final = 2  # for each worker, whose start costs more than the filter of a run
 
 
 class UpdateFilters(SimpleRequest[int], tag="update_filters", frozen=True, kw_only=True):
@@ -54,13 +55,13 @@ class KeyFilterUpdater:
         )
 
     def is_due(self, extent: LogExtent) -> bool:
-        """Whether enough was written for a filter, or the filters of released entries can be deleted."""
+        """Whether enough was written for some filters, or the filters of released entries can be deleted."""
         seen = self._seen
         written = extent.offset - seen.offset + ENTRY_COST_BYTES * (extent.last_index - seen.last_index)
         has_moved = extent.segment != seen.segment or (
             self._checked_index > 0 and extent.first_index != seen.first_index
         )
-        return (has_moved or written >= RUN_BYTES) and self._task.is_due
+        return (has_moved or written >= MIN_RUNS * RUN_BYTES) and self._task.is_due
 
     @property
     def is_running(self) -> bool:

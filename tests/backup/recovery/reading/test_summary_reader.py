@@ -41,6 +41,7 @@ def test_answers_are_those_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.Mo
     rng, source = past.rng, past.store_with(has_vault=seed % 2 == 0)
     monkeypatch.setattr(summary_reader, "BATCH_RECORDS", rng.choice((50, 10_000)))
     monkeypatch.setattr(query_summaries, "MAX_DICTIONARY_BYTES", rng.choice((3000, 1 << 20, 1 << 20)))
+    monkeypatch.setattr(write_series, "FIRST_RECORDS", 10)
     expected = list(past.answers(source, seed, 6))
 
     def compare() -> None:
