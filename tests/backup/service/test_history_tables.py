@@ -1,5 +1,7 @@
 """The system tables `history`, `differences`, `activity` and `vault_contents`."""
 
+from types import SimpleNamespace
+
 import pytest
 from rethinkdb import r
 
@@ -8,6 +10,7 @@ from rewinddb.backup.recovery.queries.diff import DiffPage
 from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service import history_tables
 from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, ReqlPermissionError
+from rewinddb.server.jobs.messages import Progress
 from tests.backup.service.fake_server import SYSTEM
 
 
@@ -24,6 +27,19 @@ def source(world):
     world.ask(r.table("t").get("a").delete())
     world.shipped()
     return world
+
+
+def test_user_sees_the_progress_of_their_own_running_request():
+    def percent(user, key):
+        return row(SimpleNamespace(user=user), ["progress", key])["percent"]
+
+    @history_tables.with_progress
+    def row(env, key, on_progress):
+        on_progress(Progress("log", 0, 0, percent=40))
+        return percent("anna", key), percent("bob", key), percent("anna", ["-1h", "latest"])
+
+    assert row(SimpleNamespace(user="anna"), ["-1d", "latest"]) == (40, None, None)
+    assert percent("anna", ["-1d", "latest"]) is None
 
 
 def test_history(source):

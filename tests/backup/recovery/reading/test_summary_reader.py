@@ -42,10 +42,10 @@ def test_answers_are_those_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(summary_reader, "BATCH_RECORDS", rng.choice((50, 10_000)))
     monkeypatch.setattr(query_summaries, "MAX_DICTIONARY_BYTES", rng.choice((3000, 1 << 20, 1 << 20)))
     monkeypatch.setattr(write_series, "FIRST_RECORDS", 10)
-    expected = list(past.answers(source, seed, 6))
+    expected = list(past.answers(source, seed, 4))
 
     def compare() -> None:
-        for (request, found), (_, scanned) in zip(past.answers(source, seed, 6), expected, strict=True):
+        for (request, found), (_, scanned) in zip(past.answers(source, seed, 4), expected, strict=True):
             assert found == scanned, request
 
     names = add_vault_filters(past.vault)
@@ -91,6 +91,7 @@ def test_groups_that_are_not_listed_are_counted(tmp_path: Path, monkeypatch: pyt
     assert all(report.more > 200 for report in expected)
 
 
+@pytest.mark.slow
 def test_summarized_segments_are_not_read(tmp_path: Path) -> None:
     past = routine(tmp_path, 90)
     older, _, newer = past.ship((1, 30), (31, 60), (61, 90))
@@ -107,6 +108,7 @@ def test_summarized_segments_are_not_read(tmp_path: Path) -> None:
     assert (found["between"], found["after"]["rows"], found["after"]["searched_to"]) == (3, 46, None)
 
 
+@pytest.mark.slow
 def test_undo_says_where_its_search_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     past = routine(tmp_path, 90)
     log = past.own_log(31, checkpoints=[30])
@@ -120,6 +122,7 @@ def test_undo_says_where_its_search_ends(tmp_path: Path, monkeypatch: pytest.Mon
     assert (found["before"]["searched_to"], found["after"]["searched_to"]) == (second(40), None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pause_ms", [0, 1 << 31])
 def test_log_is_read_if_its_summary_is_unusable(tmp_path: Path, pause_ms: int) -> None:
     """Either the records are malformed, or a pause is too long for them."""

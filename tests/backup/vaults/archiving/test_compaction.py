@@ -366,6 +366,10 @@ def test_merged_and_large_segments_have_filters_and_others_have_none(tmp_path, s
         name(one) for one in segments for name in (filter_name, summary_name)
     ]
     assert all(decode_filter(vault.get(filter_name(one)), one, "cluster") is not None for one in segments)
+    stored = vault.names(FILTERS)
+    vault.delete_many(map(summary_name, segments))  # as in the vault of an earlier release
+    simulation.run(200)
+    assert vault.names(FILTERS) == stored
 
 
 @pytest.mark.slow
