@@ -9,15 +9,15 @@ from __future__ import annotations
 import random
 import time
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Final
 
+import psutil
 from msgspec.structs import replace
 from rethinkdb import r
 
-from benchmarks import closed_loop
 from integration.kit.faults.own_clock import OwnClock
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from rewinddb.app.server_process import ServerProcess
@@ -72,9 +72,14 @@ def build(folder: Path, entries: int) -> None:
 
 
 def wait_until_idle(server: ServerProcess) -> None:
-    spent_s = -1.0
-    while spent_s + 0.1 < (spent_s := closed_loop.cpu_seconds(server.pid)):
-        time.sleep(5)
+    """Waits until none of a server's workers has wanted a CPU for most of five seconds."""
+    samples: list[bool] = []
+    while len(samples) < 10 or sum(samples[-10:]) > 2:
+        time.sleep(0.5)
+        with suppress(psutil.NoSuchProcess):
+            workers = psutil.Process(server.pid).children(recursive=True)
+            samples.append(any(one.status() != psutil.STATUS_SLEEPING for one in workers))
+        assert server.is_running, server.output
 
 
 def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int) -> None:

@@ -13,7 +13,7 @@ def test_each_version_lists_its_changed_fields(monkeypatch):
     common = {"time": "T", "change": "changed", "table": "d.t", "query": None, "gap": False}
     versions = [{"log_index": at, "row": row, **common} for at, row in enumerate(rows)]
     result = {"table": "d.t", "known_since_log_index": 0, "known_since": None, "versions": versions}
-    client = SimpleNamespace(lookup=lambda table, key: result)
+    client = SimpleNamespace(search=lambda table, key, quiet: result)
     monkeypatch.setattr(history, "AdminClient", lambda server: nullcontext(client))
     output = CliRunner().invoke(history.history, ["d.t", "1"], catch_exceptions=False).output
     fields = [line.strip() for line in output.splitlines() if "->" in line]

@@ -4,7 +4,8 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.recovery.queries import row_histories, undo_targets
+from rewinddb.backup.recovery.queries import row_histories
+from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.backup.service.undo import writing
 from rewinddb.backup.service.undo.request import MAX_PENDING
 from rewinddb.model.effect import PUT_ROW, Kind
@@ -317,8 +318,8 @@ def test_overloaded_log_is_retried(shop):
 @pytest.mark.slow
 def test_progress_and_yielding(shop, monkeypatch):
     """Both happen every few rows, regardless of the size of an entry."""
-    for module in (undo_targets, row_histories):
-        monkeypatch.setattr(module, "PROGRESS_EVERY", 1)
+    monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 1)
+    monkeypatch.setattr(row_histories, "PROGRESS_EVERY", 1)
     monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
     monkeypatch.setattr(writing, "TIME_SLICE_S", -1.0)
     shown, set_row = [], Job.row.fset
@@ -333,6 +334,7 @@ def test_progress_and_yielding(shop, monkeypatch):
     assert shop.rows("items") == right(shop)
     assert list(dict.fromkeys(phase for phase, _, _ in shown)) == [
         "finding the queries",
+        "finding similar writes",
         "reading the rows",
         "undoing",
     ]
