@@ -221,9 +221,10 @@ class GatedBatch(RowBatch):
     def promise(self, durability: str) -> Subscribe | None:
         gate = self._gate
         gate._close(self)
-        if len(self.effects) > 1 or (self._query and self._query.entry and self.effects):
-            return gate._submit_counted(self.effects, durability, self._query, self.new, is_last=True)
-        return gate._submit(self.effects, durability, self._query, self.new, is_last=True) if self.effects else None
+        effects = self.effects
+        if len(effects) > self.new and (len(effects) > 1 or (self._query and self._query.entry)):
+            return gate._submit_counted(effects, durability, self._query, self.new, is_last=True)
+        return gate._submit(effects, durability, self._query, self.new, is_last=True) if effects else None
 
     def commit_later(self) -> Callable[[], None]:
         """Starts a hard commit. Returns a function that waits for it and raises any error."""
