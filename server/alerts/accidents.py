@@ -100,7 +100,7 @@ class AccidentReporter:
             FINDINGS.put(catalog, one.key, replace(one, is_reported=one.key in self._reported)) for one in findings
         ]
         maybeDeferred(self._propose, effects).addErrback(
-            lambda failure: log.warning("could not record that %s (%s)", _describe(findings[0]), failure.value)
+            lambda failure: log.warning("could not record that %s (%s)", _describe(findings[0], catalog), failure.value)
         )
 
     def _report(self, catalog: Catalog) -> Iterator[Effect]:
@@ -108,7 +108,7 @@ class AccidentReporter:
         for found in sorted(FINDINGS.all(catalog).values(), key=lambda found: found.time_ms):
             history = shapes.get(found.shape, ShapeHistory())
             if not found.is_reported and not history.is_routine(found):
-                log.warning("destructive query: %s", _describe(found))
+                log.warning("destructive query: %s", _describe(found, catalog))
                 accidents.append(found)
                 self._reported.append(found.key)
             shapes[found.shape] = history.including(found)
@@ -117,13 +117,14 @@ class AccidentReporter:
         yield from SHAPES.changes(catalog, dict(newest))
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
         if accidents and targets:
-            alert = _alert(accidents, targets, self._documents.now_ms())
+            alert = _alert(accidents, targets, catalog, self._documents.now_ms())
             yield ALERTS.put(catalog, alert.id, alert)
 
 
-def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], now_ms: int) -> Alert:
+def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], catalog: Catalog, now_ms: int) -> Alert:
+    """Lists the largest ones, newest first, which is the order in which they can be repaired."""
     listed = sorted(accidents, key=lambda found: -found.rows)[:MAX_LISTED]
-    sentences = [f"Destructive query: {_describe(found)}" for found in accidents if found in listed]
+    sentences = [f"Destructive query: {_describe(found, catalog)}" for found in reversed(accidents) if found in listed]
     if len(accidents) > MAX_LISTED:
         sentences.append(f"The server's log has {len(accidents) - MAX_LISTED} more.")
     return Alert(
@@ -131,7 +132,7 @@ def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], now_ms
         type=DESTRUCTIVE_QUERY,
         critical=True,
         description=" ".join(sentences),
-        info={"queries": len(accidents), "rows": sum(found.rows for found in accidents)},
+        info={"queries": len({found.query for found in accidents}), "rows": sum(found.rows for found in accidents)},
         since_ms=min(accidents[0].time_ms, now_ms),
         until_ms=now_ms,
         times=1,
@@ -139,18 +140,24 @@ def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], now_ms
     )
 
 
-def _describe(found: DestructiveQuery) -> str:
+def _describe(found: DestructiveQuery, catalog: Catalog) -> str:
     user = escape_line(found.user).replace("`", "'")  # only commands are in backticks
     who, when = f"{user} from {found.address}", format_time(found.time_ms)
     total = plural(found.total_rows, "row", grouped=True)
     if found.action == DROPPED:
-        kind, name = "table" if "." in found.name else "database", found.name
-        arguments = f"--drop {found.query} -- {name}" if name.startswith("-") else f"{name} --drop {found.query}"
-        return (
-            f"{who} dropped the {kind} {name} with {total} at {when}. To restore it, run `rewinddb undrop {arguments}`."
-        )
+        kind = "table" if "." in found.name else "database"
+        return f"{who} dropped the {kind} {found.name} with {total} at {when}. {_undrop_advice(found, catalog)}"
     share = "all" if found.rows == found.total_rows else f"{'' if found.is_final else 'at least '}{found.rows:,} of the"
     return (
         f"{who} {found.action} {share} {total} of {found.name} at {when}. "
         f"To preview the repair, run `rewinddb undo {found.query} --dry-run`."
     )
+
+
+def _undrop_advice(found: DestructiveQuery, catalog: Catalog) -> str:
+    database, _, table = found.name.partition(".")
+    is_taken = database in catalog.databases and (not table or table in catalog.databases[database].tables)
+    flags = f"--drop {found.query}{' --replace --dry-run' if is_taken else ''}"
+    arguments = f"{flags} -- {found.name}" if found.name.startswith("-") else f"{found.name} {flags}"
+    purpose = "It has been created again. To preview its replacement" if is_taken else "To restore it"
+    return f"{purpose}, run `rewinddb undrop {arguments}`."

@@ -24,6 +24,7 @@ from rewinddb.server.data.ports import LiveRows
 
 MIN_ROWS: Final = 1000
 MIN_SHARE: Final = 0.25  # of the table's rows
+MAX_KEYS: Final = 100_000  # 8 MB; a later row counts each time that it is written
 DAY_MS: Final = 86_400_000
 DROPPED: Final = "dropped"
 RECORD_GROWTH: Final = 1.25  # a finding is recorded again when its rows have grown by this factor
@@ -70,20 +71,23 @@ class Tally:
     time_ms: int
     deleted: int = 0
     changed: int = 0
-    keys: set[int] = field(default_factory=set)  # hashes of the first ones, since a loop may write one row many times
+    distinct: int = 0
+    keys: set[int] = field(default_factory=set)  # hashes of the first ones, since a query may write a row many times
     recorded_rows: int = 0
     is_drop: bool = False
 
     @property
     def rows(self) -> int:
-        return min(self.deleted + self.changed, self.total_rows)
+        return min(self.distinct, self.total_rows)
 
     def add(self, effects: Sequence[RawEffect]) -> None:
         deleted = list(map(itemgetter(0), effects)).count(DELETE_ROW)
         self.deleted += deleted
         self.changed += len(effects) - deleted
-        if len(self.keys) < MIN_ROWS:
-            self.keys.update(map(hash, map(itemgetter(2), effects)))
+        fresh = set(map(hash, map(itemgetter(2), effects))) - self.keys
+        self.distinct += len(fresh)
+        if len(self.keys) < MAX_KEYS:
+            self.keys |= fresh
 
 
 class DestructiveQueries:
@@ -108,7 +112,7 @@ class DestructiveQueries:
             for table_id, group in groupby(effects, itemgetter(1)):
                 if (tally := self._tally(query, table_id)) is not None:
                     tally.add(list(group))
-                    if len(tally.keys) >= MIN_ROWS and tally.rows >= MIN_SHARE * tally.total_rows:
+                    if tally.rows >= max(MIN_ROWS, MIN_SHARE * tally.total_rows):
                         destructive[table_id] = tally
         return list(destructive.values())
 
@@ -123,7 +127,7 @@ class DestructiveQueries:
         is_database = any(map(DropDatabase.includes, effects))
         name = catalog.databases_by_uuid[tables[0].database].name if is_database else catalog.name_of(tables[0])
         rows = sum(self._rows.count(table.table_id) for table in tables)
-        return [Tally(name, rows, self._now_ms(), deleted=rows, is_drop=True)]
+        return [Tally(name, rows, self._now_ms(), distinct=rows, is_drop=True)]
 
     def record(self, query: WritingQuery, tallies: Sequence[Tally], *, is_last: bool) -> None:
         """Makes findings of destructive tallies, once the counted effects have been proposed."""

@@ -82,8 +82,22 @@ def test_thresholds(site):
         (TABLE.insert([{"id": key} for key in range(15, 99)], conflict="replace"), {}, None),
         (r.range(30).for_each(lambda n: TABLE.get(0).update({"n": n})), {}, None),
         (TABLE.update({}), {}, None),
+        (r.expr([TABLE.between(0, 12).update({"a": n}) for n in (1, 2)]), {}, "changed at least 12 of the 20"),
+        (r.table_drop("t").do(lambda _: r.table_create("t")), {}, "--replace --dry-run"),
     ],
-    ids=["soft", "atomic", "loop", "replace", "config", "database", "mostly new", "one row", "unchanged"],
+    ids=[
+        "soft",
+        "atomic",
+        "loop",
+        "replace",
+        "config",
+        "database",
+        "mostly new",
+        "one row",
+        "unchanged",
+        "twice",
+        "again",
+    ],
 )
 def test_kinds_of_queries(small, query, options, expected):
     small.fill("t", 20)
@@ -109,6 +123,8 @@ def test_burst_is_one_message_and_its_repair_is_none(small):
         small.members.leader.pass_time(1)
     [report] = small.reports()
     assert report.endswith("has 2 more.")
+    queries = list(map(int, re.findall(r"undo (\d+)", report)))
+    assert queries == sorted(set(queries), reverse=True)
     small.ask(TABLE.delete())
     [query] = re.findall(r"undo (\S+)", *small.reports())
     assert small.members.leader.do("undos", queries=[query])["state"] == "successful"
