@@ -9,14 +9,15 @@ position is kept between calls, and the directory is listed only when the open s
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from rewinddb.model.errors import RewindError
 from rewinddb.wal.files import Files, OsFiles
-from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record, decode_prefix
+from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record, decode_prefix, record_end
 from rewinddb.wal.segment import parse_name
 
 READ_BYTES: Final = 1 << 20
@@ -98,13 +99,26 @@ class LogTail:
 
     def header_at(self, position: Position) -> bytes:
         """Returns the bytes at the place of a record's header, or b"" if its segment is gone."""
+        return self._bytes_at(position, HEADER_BYTES)
+
+    def _bytes_at(self, position: Position, size: int) -> bytes:
         segment = self._segment(position[0])
         if segment is None or (handle := self._open_file(segment[2].name)) < 0:
             return b""
         try:
-            return self._files.pread(handle, HEADER_BYTES, position[1])
+            return self._files.pread(handle, size, position[1])
         finally:
             self._files.close(handle)
+
+    def search(self, position: Position, size: int, pattern: re.Pattern[bytes]) -> Iterator[Record]:
+        """Yields the valid records that contain a pattern. It checks no others, so damage may hide some."""
+        data, start, end = self._bytes_at(position, size), 0, 0
+        while match := pattern.search(data, end):
+            while end <= match.start():
+                if end + HEADER_BYTES > len(data):
+                    return
+                start, end = end, record_end(data, end)
+            yield from decode_prefix(data[start:end], position[0])[0]
 
     def close(self) -> None:
         if self._handle >= 0:

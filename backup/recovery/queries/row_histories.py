@@ -178,7 +178,7 @@ def _sort_writes(
     for span in spans:
         with rejecting_malformed_effects():
             for log_index, _, _, payload in span.entries(only):
-                if log_index % PROGRESS_EVERY == 0:
+                if log_index % PROGRESS_EVERY == 0 or not payload:  # each part that is skipped ends without one
                     progress("rows", log_index - first, last - first)
                 if not has_key(payload) and not is_packed(payload):
                     continue

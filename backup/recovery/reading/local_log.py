@@ -22,14 +22,14 @@ from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
 from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
-from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseState, SliceName, TableImage
-from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, skip_runs
+from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, SearchedKeys, skip_runs
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import ClockStep
-from rewinddb.model.effect import Effect, time_of
+from rewinddb.model.effect import Effect, decode_stored, row_changes, time_of
 from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import RewindError
@@ -37,7 +37,7 @@ from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan
 from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
-from rewinddb.wal.record import FIRST_ENTRY_KIND, Record
+from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record
 
 READ_BYTES: Final = 256 << 10
 
@@ -138,6 +138,8 @@ class LocalLog(Log):
                 )
             else:
                 runs = skip_runs((run for one in requested for run in filters.runs(*one)), only, until_ms)
+                if (keys := only.keys) and until_ms is None:
+                    runs = (run if isinstance(run, list) else self._search_run(tail, run, keys) or run for run in runs)
             try:
                 for run in runs:
                     yield from [run] if isinstance(run, list) else map(convert, self._read_run(tail, run))
@@ -150,6 +152,20 @@ class LocalLog(Log):
         if (folder := self._info.checkpoints_folder) is not None:
             with closing(self._info.open_tail()) as tail:
                 yield from LocalFilters(folder / FILTERS_DIR, tail).summaries(first, last)
+
+    def _search_run(self, tail: LogTail, run: EntryRun[Position | None], keys: SearchedKeys) -> list[LogEntry] | None:
+        """Returns a run's outline and its entries with the keys, if these have as many writes as its filter counts."""
+        found, indexes = run.filter, range(run.first_index, run.last_index + 1)
+        if found is None or run.location is None or indexes != range(found.first_index, found.last_index + 1):
+            return None
+        size = found.size + 3 * HEADER_BYTES * len(indexes)  # leaves room for a record of Raft's state after each
+        entries, writes = {entry.log_index: entry for entry in found.outline}, {}
+        for kind, raft_term, log_index, payload in tail.search(run.location, size, keys.pattern):
+            if kind == FIRST_ENTRY_KIND and log_index in indexes and raft_term == self.term(log_index):
+                time_ms, effects = decode_stored(payload)
+                if count := sum(key_hash(table_id, key) in keys.hashes for table_id, key, _ in row_changes(effects)):
+                    entries[log_index], writes[log_index] = LogEntry(log_index, raft_term, time_ms, payload), count
+        return sorted(entries.values()) if sum(writes.values()) == sum(map(found.count, keys.hashes)) else None
 
     def _read_run(self, tail: LogTail, run: EntryRun[Position | None]) -> Iterator[list[Record]]:
         low, known = run.first_index, self._known._replace(last_index=min(run.last_index, self.last_index))

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import Final, Generic, TypeVar
+from typing import Final, Generic, NamedTuple, TypeVar
 
 import msgspec
 
@@ -27,6 +27,13 @@ MAX_SEARCHED_KEYS: Final = 100  # with more, decoding a payload is faster than s
 T = TypeVar("T")
 
 
+class SearchedKeys(NamedTuple):
+    """Some keys as they appear in a payload, and their `key_hash` in each of some tables."""
+
+    pattern: re.Pattern[bytes]
+    hashes: Collection[int]
+
+
 @dataclass(frozen=True, slots=True)
 class RowFilter:
     """Describes the row writes that a reader needs. It may get any others too.
@@ -36,11 +43,13 @@ class RowFilter:
             true, it may be called again for parts of the run.
         with_origins: the reader also needs the origins of those writes.
         within: the reader needs nothing at all outside these entries.
+        keys: it needs only the writes of these few keys.
     """
 
     needs: Callable[[KeyFilter], bool]
     with_origins: bool = False
     within: IndexRanges | None = None
+    keys: SearchedKeys | None = None
 
 
 NO_ROWS: Final = RowFilter(lambda run: False)
@@ -54,15 +63,22 @@ def rows_of(
     if keys is None or len(keys) * len(tables) > MAX_HASHES:
         return RowFilter(lambda run: not tables.isdisjoint(run.tables), within=within)
     hashes = {key_hash(table_id, key) for table_id in tables for key in keys}
-    return RowFilter(lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes), within=within)
+    searched = SearchedKeys(_key_pattern(keys), hashes) if 0 < len(keys) <= MAX_SEARCHED_KEYS else None
+    return RowFilter(
+        lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes), within=within, keys=searched
+    )
 
 
 def payload_test(keys: Collection[bytes] | None, *, with_erased: bool = False) -> Callable[[bytes], object]:
     """Returns a quick test of whether a payload may write one of the keys, other than in packed rows. None is any."""
     if keys is None or len(keys) > MAX_SEARCHED_KEYS:
         return bool
-    encoded = [re.escape(msgspec.msgpack.encode(key)) for key in (*keys, *[HIDDEN_KEY] * with_erased)]
-    return re.compile(b"|".join(encoded)).search if encoded else lambda payload: False
+    keys = [*keys, HIDDEN_KEY] if with_erased else keys
+    return _key_pattern(keys).search if keys else lambda payload: False
+
+
+def _key_pattern(keys: Iterable[bytes]) -> re.Pattern[bytes]:
+    return re.compile(b"|".join(re.escape(msgspec.msgpack.encode(key)) for key in keys))
 
 
 @dataclass(slots=True)

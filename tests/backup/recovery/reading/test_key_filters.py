@@ -294,6 +294,20 @@ def test_only_runs_with_the_key_are_read(tmp_path: Path) -> None:
             assert ((202, 1, 202_000, past.log[201][3]) in entries) == expected
 
 
+def test_search_for_a_key_does_not_overlook_its_damaged_entry(tmp_path: Path) -> None:
+    past = ScriptedHistory(tmp_path)
+    for index in range(2, 20):
+        past.write(put_row(1, 7 if index in (5, 9) else 1))
+    log, key = past.own_log(), primary_key_bytes(7)
+    add_local_filters(log)
+    local = local_history(log_info(log)).log
+    assert [one.log_index for one in local.read(1, 19, only=rows_of([1], [key])) if one.payload][:3] == [1, 5, 9]
+    [file] = [one for one in Path(log["folder"]).iterdir() if key in one.read_bytes()]
+    file.write_bytes(file.read_bytes().replace(key, primary_key_bytes(8), 1))
+    with pytest.raises(RewindError):
+        list(local.read(1, 19, only=rows_of([1], [key])))
+
+
 def test_filter_of_another_cluster_or_of_malformed_entries_hides_no_error(tmp_path: Path) -> None:
     for cluster, payload in (("other", None), ("c1", b"\x93\x01\x00\x91\x91\x01")):
         past = ScriptedHistory(tmp_path).fill(2)
