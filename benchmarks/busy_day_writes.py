@@ -16,7 +16,7 @@ from typing import Final
 import click
 from rethinkdb import r
 
-from benchmarks.busy_day_history import NOTE_BYTES, RATE, ROWS, SHAPES
+from benchmarks.busy_day_history import NOTE_BYTES, RATE, ROWS
 from benchmarks.closed_loop import cpu_seconds
 from benchmarks.tables import print_columns, print_row
 from integration.kit.raw_driver import HEADER, RawDriver, encode
@@ -26,14 +26,16 @@ from rewinddb.app.server_process import COMMAND, ServerProcess
 LOADS: Final = ((1, RATE), (30, 30 * RATE))  # writes in a burst, and in a second
 SECONDS: Final = 130  # enough for the archiver to merge and summarize its segments
 UPDATES: Final = [
-    encode(r.table("orders").get("#").update({"note": "@"}), durability="soft", query_label=f"shape {number}")
-    for number in range(SHAPES)
+    encode(r.table("orders").get("#").update({"note": "@", field: 1}), durability="soft")
+    for field in ("status", "total", "tax", "seen")
 ]
 
 
-def _write(drivers: list[RawDriver], burst: int, rate: int, seconds: float) -> None:
-    rng, began_s = random.Random(), time.monotonic()
-    for written in range(0, int(rate * seconds), burst):
+def _write(drivers: list[RawDriver], burst: int, rate: int, seconds: float) -> int:
+    """Returns the number of writes, which is lower on a busy machine."""
+    rng, began_s, written = random.Random(), time.monotonic(), 0
+    while time.monotonic() < began_s + seconds:
+        written += burst
         time.sleep(max(began_s + written / rate - time.monotonic(), 0))
         bodies = (
             one.replace(b'"#"', b"%d" % rng.randrange(ROWS)).replace(b"@", rng.randbytes(NOTE_BYTES).hex().encode())
@@ -46,6 +48,7 @@ def _write(drivers: list[RawDriver], burst: int, rate: int, seconds: float) -> N
             while len(responses) < burst:
                 responses += driver.receive()
             assert all(b'"replaced":1' in body for _, body in responses), responses
+    return written
 
 
 def compare(earlier: Sequence[str], seconds: float) -> None:
@@ -63,12 +66,11 @@ def compare(earlier: Sequence[str], seconds: float) -> None:
         _write(drivers, *LOADS[-1], 5)  # compiles the queries, and starts each kind of worker
         for burst, rate in LOADS:
             before = [cpu_seconds(server.pid) for server in servers]
-            _write(drivers, burst, rate, seconds)
+            written = _write(drivers, burst, rate, seconds)
             old, new = (
-                1e6 * (cpu_seconds(one.pid) - began) / rate / seconds
-                for one, began in zip(servers, before, strict=True)
+                1e6 * (cpu_seconds(one.pid) - began) / written for one, began in zip(servers, before, strict=True)
             )
-            print_row(f"{rate:,} a second, {burst} at a time", old, new, new / old)
+            print_row(f"{written / seconds:,.0f} a second, {burst} at a time", old, new, new / old)
 
 
 @click.command(help=__doc__)
