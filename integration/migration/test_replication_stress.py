@@ -22,7 +22,7 @@ from rewinddb.app.server_process import COMMAND
 KEYS = 300
 DROPPED_KEY = -1  # of a row whose change the overflow drops
 WRITERS = 3
-OVERFLOW_ROWS = 15_000  # three times what the patch `short_feeds` lets the source keep for a slow reader
+OVERFLOW_ROWS = 3000  # three times what the patch `short_feeds` lets the source keep for a slow reader
 COUNTED = SHOP.table("counted")  # rows whose numbers only grow
 DELETED = SHOP.table("deleted")
 

@@ -1,3 +1,3 @@
-"""Replication's changefeeds overflow after 5,000 changes."""
+"""Replication's changefeeds overflow after 1,000 changes."""
 
-CONSTANTS = {"rewinddb.migration.replication.worker.feed_barrier": {"QUEUE_CHANGES": 5000}}
+CONSTANTS = {"rewinddb.migration.replication.worker.feed_barrier": {"QUEUE_CHANGES": 1000}}
