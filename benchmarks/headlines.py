@@ -49,9 +49,14 @@ def summary(rows_of: Callable[[str], Rows]) -> str:
         speed_row("One server, data in memory", rows_of("throughput"), gets, inserts),
         speed_row("Data ten times the cache, slow disk", rows_of("beyond_cache"), "get", "update"),
         "",
-        textwrap.fill(_recovery(rows_of("recovery")), 120),
+        textwrap.fill(f"{_recovery(rows_of('recovery'))} {_busy_day(rows_of('busy_day'))}", 120),
     ]
     return "\n".join(lines)
+
+
+def _busy_day(rows: Rows) -> str:
+    size, seconds = list(rows["`writes`"].items())[3]
+    return f"Finding a bad query among {size} takes {float(seconds):.1f} CPU seconds."
 
 
 def _recovery(rows: Rows) -> str:
