@@ -95,13 +95,10 @@ export const hasHistory = computed(
 
 async function loadAll(high: number): Promise<Span> {
   // The server's own history may reach further back than the vaults, so only its report has the start.
-  const low = loaded.value?.low ?? recoveryWindow.value?.since ?? high - 60 * MINUTE;
-  // A report of the future costs little.
-  const isShort = high - low <= 60 * MINUTE;
-  const found = await (isShort ? activityOf(low, high) : activityOf(high + YEAR, high + YEAR + MINUTE));
-  const since = found.activity?.since ? Math.max(Date.parse(found.activity.since), high - 10 * YEAR) : low;
-  const start = since < high ? since : low;
-  return start === found.low ? found : activityOf(start, high);
+  // One of the future reads the least log.
+  const { activity } = await activityOf(high + YEAR, high + YEAR + MINUTE);
+  const since = activity?.since ? Math.max(Date.parse(activity.since), high - 10 * YEAR) : high;
+  return activityOf(since < high ? since : high - 60 * MINUTE, high);
 }
 
 async function load(): Promise<void> {
