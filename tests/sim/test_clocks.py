@@ -117,6 +117,7 @@ def test_random_clock_faults(seed):
     run_random_faults(seed)
 
 
+@pytest.mark.timeout(600)  # 200 simulations
 @pytest.mark.slow
 def test_corrected_times_are_rarely_out_of_order():
     """A pause and a wrong clock cause the same clock step, so some series of faults are corrected wrongly."""

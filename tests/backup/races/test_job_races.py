@@ -72,6 +72,8 @@ def restored_rows(vault, directory):
 def race(path, first, second, seed):
     """Returns the trace, and leaves it in `path` as trace.txt."""
     with pytest.MonkeyPatch.context() as monkeypatch:
+        # A backup races with the archiver for a new vault only once it has given up waiting for it.
+        monkeypatch.setattr("rewinddb.backup.service.images.backup_runner.LABEL_TIMEOUT_S", 0)
         server = RacingServer(path, monkeypatch, f"{first} {second} {seed}")
         try:
             server.scheduler.is_racing = True
