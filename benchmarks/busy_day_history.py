@@ -72,7 +72,7 @@ def build(folder: Path, entries: int) -> None:
 
 
 def wait_until_idle(server: ServerProcess) -> None:
-    """Waits until none of a server's workers has wanted a CPU for most of five seconds."""
+    """Waits until none of a server's workers has been runnable for most of five seconds."""
     samples: list[bool] = []
     while len(samples) < 10 or sum(samples[-10:]) > 2:
         time.sleep(0.5)

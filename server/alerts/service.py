@@ -286,7 +286,7 @@ class AlertService:
             delivery.task.start(self._persist_deliveries, name, delivery)
 
     def _as_event(self, alert: Notification, target: AlertTarget) -> Notification:
-        """An event fires, and no resolution follows. Alertmanager is told when to stop repeating it."""
+        """Formats an alert that fires once and is never resolved. For Alertmanager, it has an end time."""
         return replace(alert, until_ms=self._now_ms() + EVENT_ALERT_MS if target.kind == ALERTMANAGER else None)
 
     async def _deliver(

@@ -168,7 +168,7 @@ class WriteGrouper:
         return False
 
     def series_key(self, origin: Origin) -> Hashable:
-        """Origins with the same key need no longer be told apart."""
+        """Returns a key that is equal for origins whose queries can be counted together."""
         return origin
 
     def close(self, origin: Origin) -> None:
