@@ -47,7 +47,7 @@ from rewinddb.model.digits import parse_digits
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.selection import parse_name
-from rewinddb.server.jobs.pipe import NullPipe
+from rewinddb.server.jobs.pipe import ReportingPipe
 
 DEPTHS: Final = ("manifest", "files", "rows")
 
@@ -185,17 +185,6 @@ def export_archive(to: str, image: str | None, file: str | None, selected: tuple
         output.done([f"    {summary.line()}", *format_gap_lines(document), done], document)
 
 
-class _ProgressPipe(NullPipe):
-    """Shows the progress of a job handler that runs in this process."""
-
-    def __init__(self, bar: RestoreProgressBar) -> None:
-        super().__init__()
-        self._bar = bar
-
-    def step(self, what: str, done: int, total: int) -> None:
-        self._bar(what, done, total)
-
-
 class VaultTask:
     """Runs a maintenance task on the server's vaults or, with --vault URL, in this process, and prints the result."""
 
@@ -273,7 +262,7 @@ def verify(depth: str, part: str | None, storage: bool, **flags: Any) -> None:
         with tempfile.TemporaryDirectory(prefix="rewinddb-verify-") as scratch:
             vault, rows = opened.ref, Path(scratch) / "rows"
             request = VerifyVault(vault=vault, writer=OfflineTool(), depth=depth, part=fraction, scratch=rows)
-            return vault_jobs.verify(request, _ProgressPipe(progress))
+            return vault_jobs.verify(request, ReportingPipe(progress))
 
     task = VaultTask("verify", flags)
     with task.output.errors():
@@ -314,7 +303,7 @@ def drill(**flags: Any) -> None:
         with tempfile.TemporaryDirectory(prefix="rewinddb-drill-") as scratch:
             url = task.vault_args.access().url
             request = RunDrill(vault=opened.ref, writer=OfflineTool(), scratch=Path(scratch) / "rows", url=url)
-            return vault_jobs.drill(request, _ProgressPipe(progress))
+            return vault_jobs.drill(request, ReportingPipe(progress))
 
     task = VaultTask("drill", flags)
     with task.output.errors():
@@ -347,7 +336,7 @@ def consolidate(**flags: Any) -> None:
         from rewinddb.backup.vault_requests import ConsolidateImages
 
         request = ConsolidateImages(vault=opened.ref, writer=OfflineTool())
-        return vault_jobs.consolidate(request, _ProgressPipe(progress))
+        return vault_jobs.consolidate(request, ReportingPipe(progress))
 
     task = VaultTask("consolidate", flags)
     with task.output.errors():
@@ -385,7 +374,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
         from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 
         ref, policy = opened.ref, parse_policy(retention)
-        pipe = _ProgressPipe(progress)
+        pipe = ReportingPipe(progress)
         if images:
             named = DeleteImages(
                 vault=ref, writer=OfflineTool(), images=list(images), retention=policy, now_ms=now_ms(), dry_run=dry_run

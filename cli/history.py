@@ -13,14 +13,14 @@ from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, parse_key, string_key_hint
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, RestoreProgressBar, parse_key, string_key_hint
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
 from rewinddb.model.shortening import shorten_compared, truncate
-from rewinddb.server.jobs.pipe import NullPipe
+from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
 
 MAX_ROW_CHARACTERS: Final = 200
 MAX_VALUE_CHARACTERS: Final = 60
@@ -58,12 +58,14 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
                     "history", [name.database, name.table, parse_key(key), *options], quiet=output.quiet
                 )
         else:
-            result = _read_history_locally(opened, data_dir, table, parse_key(key), limit)
+            with output.progress_bar("reading the log") as bar:
+                pipe = ReportingPipe(RestoreProgressBar(bar))
+                result = _read_history_locally(opened, data_dir, table, parse_key(key), limit, pipe)
         output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
 
 
 def _read_history_locally(
-    opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None
+    opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None, pipe: SimplePipe
 ) -> Row:
     from rewinddb.backup.recovery.queries.restore_jobs import FindVersions, find_versions
     from rewinddb.backup.recovery.reading.history_source import HistorySource
@@ -72,7 +74,7 @@ def _read_history_locally(
     vault = None if opened is None else opened.ref
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
     request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key, limit=limit)
-    result: Row = to_datum(find_versions(request, NullPipe()))
+    result: Row = to_datum(find_versions(request, pipe))
     return result
 
 
@@ -158,7 +160,8 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
             source = HistorySource(vault=opened.ref, now_ms=now_ms())
             request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
-            result = to_datum(diff_targets(request, NullPipe()))
+            with output.progress_bar("comparing") as bar:
+                result = to_datum(diff_targets(request, ReportingPipe(RestoreProgressBar(bar))))
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK
         output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 

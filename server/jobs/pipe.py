@@ -98,3 +98,14 @@ def run_handler(handler: Handler, request: Any, send: Callable[[object], None], 
     """Calls a handler with a request that was received as JSON values, and returns its result."""
     request_type = request_type_of(handler)
     return handler(from_wire(request, request_type), WorkerPipe(send, commands, message_types(request_type).command))
+
+
+class ReportingPipe(NullPipe):
+    """For a handler that runs in a command's own process. Passes its progress to `on_step`."""
+
+    def __init__(self, on_step: Callable[[str, int, int], None]) -> None:
+        super().__init__()
+        self._on_step = on_step
+
+    def step(self, what: str, done: int, total: int) -> None:
+        self._on_step(what, done, total)
