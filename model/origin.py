@@ -266,10 +266,6 @@ def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
     return DeleteSystem(ORIGINS, json.dumps(key, separators=(",", ":")))
 
 
-OriginReaderState = tuple[int, dict[int, tuple[str, str]], dict[int, str]]
-"""The state needed to resume reading: the next log index, and the clients and texts by number."""
-
-
 def is_catalog_mark(effect: RawEffect) -> bool:
     """Whether an effect only records the origin of the effects after it."""
     return bool(effect[0] == _DELETE_SYSTEM and effect[1] == ORIGINS)
@@ -287,17 +283,12 @@ def external_change(effect: RawEffect) -> Sequence[str]:
 
 
 class OriginReader:
-    """Decodes origin marks entry by entry. `known` resumes from another reader's state."""
+    """Decodes origin marks entry by entry."""
 
-    def __init__(self, known: OriginReaderState = (0, {}, {})) -> None:
-        self._next_index = known[0]
-        self._clients = dict(known[1])
-        self._texts = dict(known[2])
-
-    @property
-    def known(self) -> OriginReaderState:
-        """The state from which another reader can resume after the last entry read."""
-        return self._next_index, self._clients, self._texts
+    def __init__(self) -> None:
+        self._next_index = 0
+        self._clients: dict[int, tuple[str, str]] = {}
+        self._texts: dict[int, str] = {}
 
     def skip(self, first: int, following: int) -> None:
         """Passes over the entries from `first` to before `following`, which define no origin that is used later."""

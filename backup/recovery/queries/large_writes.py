@@ -18,7 +18,7 @@ from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNMARKED, Origin, OriginReaderState, QueryEffects, displayed
+from rewinddb.model.origin import UNMARKED, Origin, QueryEffects, displayed
 from rewinddb.model.scratch_databases import is_scratch
 
 MIN_ROWS: Final = 20  # rows that a query must change or delete to count as large
@@ -27,6 +27,7 @@ MAX_LOOP_PAUSE_MS: Final = 5000
 MAX_LOOP_MS: Final = 600_000  # a longer one is split, so that steady traffic counts as many loops and thus as routine
 ROUTINE_TIMES: Final = 3
 MAX_PER_DAY: Final = 20
+MAX_SHAPES: Final = 5000  # that are counted for a day that is still being read
 MAX_REPORTED: Final = 50
 IDLE_ENTRIES: Final = 4096  # a query counts as finished after this many entries without a write
 DAY_MS: Final = 86_400_000
@@ -48,7 +49,7 @@ class LargeWriteRow(msgspec.Struct, frozen=True):
     deleted: int
 
 
-class LargeWrite(msgspec.Struct, array_like=True):
+class LargeWrite(msgspec.Struct):
     """The writes of one query, or of a loop.
 
     Attributes:
@@ -80,29 +81,30 @@ class LargeWrite(msgspec.Struct, array_like=True):
         return LargeWriteRow(query, time, *origin, list(self.tables), self.times, self.queries, *counts)
 
 
+ByShape = dict[tuple[str, str], LargeWrite]
+
+
 class LargeWrites(msgspec.Struct):
     """The large writes up to some log entry.
 
     Attributes:
-        origins: the state of the `OriginReader`.
         running: multi-row queries that may continue, by query ID.
         days: Unix day -> its largest writes.
         open_loops: loops that may continue, by origin.
         loops: Unix day -> its largest loops.
     """
 
-    origins: OriginReaderState = (0, {}, {})
     running: dict[str, LargeWrite] = {}
-    days: dict[int, list[LargeWrite]] = {}
+    days: dict[int, ByShape] = {}
     open_loops: dict[tuple[str, str, str], LargeWrite] = {}
-    loops: dict[int, list[LargeWrite]] = {}
+    loops: dict[int, ByShape] = {}
 
     def within(self, from_ms: int, to_ms: int) -> list[LargeWriteRow]:
         """Returns the largest queries in a time range, largest first, followed by the largest loops."""
         days = range(from_ms // DAY_MS, (to_ms - 1) // DAY_MS + 1)
 
-        def largest(by_day: dict[int, list[LargeWrite]]) -> list[LargeWriteRow]:
-            found = (write for day, writes in by_day.items() if day in days for write in writes)
+        def largest(by_day: dict[int, ByShape]) -> list[LargeWriteRow]:
+            found = (write for day, writes in by_day.items() if day in days for write in _largest(writes).values())
             ranked = sorted((write for write in found if from_ms <= write.time_ms < to_ms), key=_rank, reverse=True)
             return [write.as_row() for write in ranked[:MAX_REPORTED]]
 
@@ -110,7 +112,7 @@ class LargeWrites(msgspec.Struct):
 
 
 class LargeWriteDetector:
-    """Updates `LargeWrites` entry by entry. The caller maintains its `origins`."""
+    """Updates `LargeWrites` entry by entry."""
 
     def __init__(self, state: LargeWrites) -> None:
         self._state = state
@@ -137,12 +139,16 @@ class LargeWriteDetector:
             was_large = write.rows >= MIN_ROWS
             _add(write.tables, part, catalog)
             if write.rows >= MIN_ROWS:
-                _record(state.days.setdefault(write.time_ms // DAY_MS, []), write, was_large)
+                _record(state.days, write, was_large)
         if log_index % IDLE_ENTRIES == 0:
             over = log_index - IDLE_ENTRIES
             state.running = {name: write for name, write in state.running.items() if write.last_index > over}
             paused_ms = time_ms - MAX_LOOP_PAUSE_MS
             state.open_loops = {origin: loop for origin, loop in state.open_loops.items() if loop.last_ms >= paused_ms}
+            for by_day in (state.days, state.loops):
+                for day, writes in by_day.items():
+                    if day < time_ms // DAY_MS - 1:
+                        by_day[day] = _largest(writes)
 
     def _extend_loop(self, log_index: int, time_ms: int, part: QueryEffects, origin: Origin, catalog: Catalog) -> None:
         """Counts a query that changed or deleted one row."""
@@ -155,7 +161,7 @@ class LargeWriteDetector:
         was_large = loop.rows >= MIN_LOOP_ROWS
         _add(loop.tables, part, catalog)
         if was_large or loop.rows >= MIN_LOOP_ROWS:
-            _record(state.loops.setdefault(loop.time_ms // DAY_MS, []), loop, was_large)
+            _record(state.loops, loop, was_large)
 
 
 def _rank(write: LargeWrite) -> tuple[bool, int]:
@@ -174,14 +180,22 @@ def _add(tables: dict[str, list[int]], part: QueryEffects, catalog: Catalog) -> 
         tables[visible[table_id]] = total_rows([counts, tables.get(visible[table_id], (0, 0, 0))])
 
 
-def _record(of_day: list[LargeWrite], write: LargeWrite, was_large: bool) -> None:
-    """Adds a query to the largest of its day, or merges it with the existing record of its origin."""
-    for at, other in enumerate(of_day):
-        if (other.user, other.text) == (write.user, write.text):
-            times = other.times + (not was_large)
-            of_day[at] = write if write.query == other.query or write.rows > other.rows else other
-            of_day[at].times = times
-            return
-    of_day.append(write)
-    if len(of_day) > MAX_PER_DAY:
-        of_day.remove(min(of_day, key=_rank))
+def _largest(of_day: ByShape) -> ByShape:
+    """Returns the writes that are reported for a day, in their order. Of equal ones, the later are kept."""
+    if len(of_day) <= MAX_PER_DAY:
+        return of_day
+    kept = set(sorted(of_day, key=lambda shape: _rank(of_day[shape]))[-MAX_PER_DAY:])
+    return {shape: write for shape, write in of_day.items() if shape in kept}
+
+
+def _record(by_day: dict[int, ByShape], write: LargeWrite, was_large: bool) -> None:
+    """Adds a query to those of its day, or merges it with the existing record of its shape."""
+    day, shape = write.time_ms // DAY_MS, (write.user, write.text)
+    of_day = by_day.setdefault(day, {})
+    if (other := of_day.get(shape)) is not None:
+        of_day[shape] = write if write.query == other.query or write.rows > other.rows else other
+        of_day[shape].times = other.times + (not was_large)
+        return
+    of_day[shape] = write
+    if len(of_day) > MAX_SHAPES:
+        by_day[day] = _largest(of_day)

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
-import pytest
-
 from rewinddb.backup.recovery.queries import large_writes
 from rewinddb.backup.recovery.queries.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
 from rewinddb.model.catalog import Catalog
@@ -20,9 +17,9 @@ HOUR_MS = 3_600_000
 
 
 class Log:
-    """Feeds entries to a detector, which is saved and reloaded after every `reload_every` entries."""
+    """Feeds entries to a detector."""
 
-    def __init__(self, reload_every: int = 1000) -> None:
+    def __init__(self) -> None:
         self.known = LargeWrites()
         self.catalog = Catalog()
         for effect in (
@@ -32,8 +29,7 @@ class Log:
         ):
             self.catalog.apply(effect)
         self._marks = WindowedMarks()
-        self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
-        self._reload_every = reload_every
+        self._reader, self._origins = LargeWriteDetector(self.known), OriginReader()
         self.log_index = 0
 
     def write(self, query: WritingQuery, time_ms: int, puts: int = 0, deletes: int = 0, new: int = 0, table: int = 1):
@@ -44,10 +40,6 @@ class Log:
         effects[0] = (*effects[0], self._marks.mark(query, new))
         query.began(self.log_index, 0)
         self.read(self.log_index, time_ms, effects)
-        if self.log_index % self._reload_every == 0:
-            kept = msgspec.msgpack.encode(self.known)
-            self.known = msgspec.msgpack.decode(kept, type=LargeWrites)
-            self._reader, self._origins = LargeWriteDetector(self.known), OriginReader(self.known.origins)
 
     def begin(self, query: WritingQuery, effect: tuple[Any, ...]) -> None:
         """A query that changes the catalog first."""
@@ -60,12 +52,10 @@ class Log:
 
     def read(self, log_index: int, time_ms: int, effects) -> None:
         self._reader.read(log_index, time_ms, self._origins.read(log_index, effects), self.catalog)
-        self.known.origins = self._origins.known
 
 
-@pytest.mark.parametrize("reload_every", [1, 2, 7, 1000])
-def test_large_update_is_found_among_single_writes(reload_every):
-    log = Log(reload_every)
+def test_large_update_is_found_among_single_writes():
+    log = Log()
     mistake = WritingQuery("anna", "10.0.0.7", "r.table(…).filter(…).update(…)")
     for minute in range(60):
         for _ in range(5):
@@ -89,9 +79,8 @@ def test_large_update_is_found_among_single_writes(reload_every):
     assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
 
 
-@pytest.mark.parametrize("reload_every", [1, 1000])
-def test_row_by_row_query_is_summed(reload_every):
-    log = Log(reload_every)
+def test_row_by_row_query_is_summed():
+    log = Log()
     slow = WritingQuery("anna", "", "r.table(…).for_each(…)")
     for at in range(30):
         log.write(slow, at, deletes=1, table=1 + at % 2)
@@ -115,7 +104,7 @@ def test_inserts_do_not_count():
 
 
 def test_hourly_job_is_reported_once_per_day():
-    log = Log(reload_every=5)
+    log = Log()
     for hour in range(48):
         log.write(WritingQuery("cron", "", "clean"), hour * HOUR_MS, deletes=1000 + hour % 24)
         if hour == 30:
@@ -178,9 +167,8 @@ def test_time_range_selects_by_query_start(monkeypatch):
     assert [one["changed"] for one in log.reported()] == [30, 29]
 
 
-@pytest.mark.parametrize("reload_every", [1, 1000])
-def test_queries_of_one_origin_are_merged_into_largest(reload_every):
-    log = Log(reload_every)
+def test_queries_of_one_origin_are_merged_into_largest():
+    log = Log()
     first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
     for query, rows, reported in (
         (first, MIN_ROWS, ("1", MIN_ROWS, 0, 1)),
@@ -231,9 +219,8 @@ def test_large_query_is_found_in_shared_entry():
     assert brief(log) == [("1.2", 0, MIN_ROWS + 1, 1)]
 
 
-@pytest.mark.parametrize("reload_every", [7, 1000])
-def test_loop_of_single_updates_is_reported_under_one_id(reload_every):
-    log = Log(reload_every)
+def test_loop_of_single_updates_is_reported_under_one_id():
+    log = Log()
     for number in range(200):
         log.write(WritingQuery("anna", "10.0.0.7", "update"), number * 10, puts=1)
         log.write(WritingQuery("app", "10.0.0.1", "insert"), number * 10, puts=1, new=1)
