@@ -64,6 +64,7 @@ JOBS: Final = {
     "update_filters": "rewinddb.backup.service.checkpoints.key_filters",
     "diff_targets": "rewinddb.backup.recovery.queries.restore_jobs",
     "write_index_files": "rewinddb.backup.recovery.restore.index_jobs",
+    "count_older_writes": "rewinddb.backup.recovery.queries.unselected_writes",
     "read_row_histories": "rewinddb.backup.recovery.queries.row_histories",
     "read_catalog": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "copy_log": "rewinddb.backup.service.time_travel.log_jobs",
@@ -88,7 +89,7 @@ JOBS: Final = {
 }
 """Maps the tag of each request to the module that has a handler of that name."""
 
-LOG_SEARCHES: Final = ("update_filters", "find_writes", "find_activity", "read_row_histories")
+LOG_SEARCHES: Final = ("update_filters", "find_writes", "find_activity", "read_row_histories", "count_older_writes")
 NICENESS_OF: Final = {
     "ship": LOW_LATENCY_NICENESS,
     "find_other_owner": LOW_LATENCY_NICENESS,
@@ -100,6 +101,7 @@ NICENESS_OF: Final = {
     "follow": LOW_LATENCY_NICENESS,
     "write_back": LOW_LATENCY_NICENESS,
     "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone
+    "count_older_writes": LOW_LATENCY_NICENESS,
     "undo_at_source": LOW_LATENCY_NICENESS,
     "delete_at_source": INTERACTIVE_NICENESS,
     "judge_replicas": INTERACTIVE_NICENESS,

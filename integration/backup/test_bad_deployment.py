@@ -4,8 +4,10 @@ import re
 from contextlib import closing
 from datetime import datetime
 
+import pytest
 from rethinkdb import r
 
+from integration.kit.aging import OLD_TABLE
 from integration.kit.cli import run_cli
 from integration.kit.client_addresses import ADDRESSES, connect_from
 from integration.kit.clusters import Cluster
@@ -76,3 +78,25 @@ def test_no_write_shares_a_noted_time_on_any_member(tmp_path):
             assert ORDERS.get(1)["n"].run(follower, at=noted[7]) == 7
     written = list(map(datetime.fromisoformat, times))
     assert all(before < time < after for before, time, after in zip(written[:-1], noted, written[1:], strict=True))
+
+
+@pytest.mark.extended
+def test_undo_counts_the_writes_that_only_the_vault_has(aged_cluster):
+    """The writes are enough to be summarized. The search begins on a follower, after a change of leader."""
+    [first], aging = aged_cluster.members, aged_cluster.aging
+
+    def deploy(numbers):
+        with first.connect() as conn:
+            for n in numbers:
+                OLD_TABLE.get(n % 100).update({"n": n, "note": "x" * 2000}).run(conn, durability="soft")
+            return moment(conn)
+
+    deploy(range(1000))
+    aging.expire_checkpoints()
+    aging.lead(aged_cluster.add())
+    since = deploy(range(1000, 2000))
+    deploy(range(3))
+    words = "undo", "--by", "admin", "--since", since, "--table", "test.old", "--dry-run"
+    output = run_cli(*words, "-c", f"127.0.0.1:{first.driver_port}").output
+    assert "2,000 rows before it" in output
+    assert "at least" not in output

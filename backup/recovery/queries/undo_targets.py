@@ -19,7 +19,13 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.table_replacements import TableReplacements
-from rewinddb.backup.recovery.queries.unselected_writes import Boundary, ShapeFilter, UnselectedSearch, UnselectedWrites
+from rewinddb.backup.recovery.queries.unselected_writes import (
+    Boundary,
+    CountOlderWrites,
+    ShapeFilter,
+    UnselectedSearch,
+    UnselectedWrites,
+)
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, overlaps
 from rewinddb.backup.recovery.reading.sources import HistorySpan
@@ -157,6 +163,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
         unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
         before, between, after: the writes of the same shapes that are not targeted.
+        older: the request that completes `before` from a vault.
     """
 
     log_index: int
@@ -173,6 +180,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     before: UnselectedWrites = NO_WRITES
     between: int = 0
     after: UnselectedWrites = NO_WRITES
+    older: CountOlderWrites | UnsetType = UNSET
 
 
 @dataclass(slots=True)
@@ -236,6 +244,7 @@ class UndoTargets:
         self._named = self._named_between = 0  # similar writes of selected queries: so far, and up to the last target
         self._between = 0
         self._before = self._after = NO_WRITES
+        self._older: CountOlderWrites | None = None
 
     def read(self, spans: Sequence[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
@@ -247,6 +256,7 @@ class UndoTargets:
                 corrections=self._corrections,
                 only=self._may_have_targets,
                 needs=self._may_be_targets,
+                users=None if self._filter.names or self._filter.user is None else [self._filter.user],
                 progress=lambda log_index: progress("log", max(log_index - begin, 0), last_index - begin),
             ).read(span.base.log_index + 1, span.last_index)
             scan = QueryScan(span.base, entries, origins, self._corrections, first_index=first)
@@ -266,7 +276,7 @@ class UndoTargets:
         if self._first is not None and self._shapes:
             search = UnselectedSearch(self._similar, Boundary(*self._first), Boundary(*self._last), self._corrections)
             self._before, during, self._after = search.read(log, last_index, progress, is_whole=is_whole)
-            self._between = max(during - self._named_between, 0)
+            self._between, self._older = max(during - self._named_between, 0), search.rest
 
     def _may_have_targets(self, run: KeyFilter) -> bool:
         undo_filter = self._filter
@@ -313,6 +323,7 @@ class UndoTargets:
             before=self._before,
             between=self._between,
             after=self._after,
+            older=self._older or UNSET,
         )
 
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:

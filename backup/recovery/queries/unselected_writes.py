@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.entries import LogEntry
@@ -28,6 +29,7 @@ from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import Origin, OriginReader, QueryEffects
+from rewinddb.server.jobs.pipe import SimplePipe
 
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.query_columns import QueryColumns
@@ -48,15 +50,20 @@ class UnselectedWrites(Struct, frozen=True, kw_only=True):
     until: str | None = None
     searched_to: str | None = None
 
+    def followed_by(self, later: UnselectedWrites) -> UnselectedWrites:
+        """Adds the result of a search that began where this one ended."""
+        time, until = self.time or later.time, later.until or self.until
+        return UnselectedWrites(rows=self.rows + later.rows, time=time, until=until, searched_to=self.searched_to)
+
 
 @dataclass(frozen=True, slots=True)
 class ShapeFilter:
     """Recognizes the writes of some shapes (user and query text) to some tables. Empty `keys` stand for all."""
 
-    shapes: Collection[tuple[str, str]]
+    shapes: Set[tuple[str, str]]
     table_ids: Collection[int]
     address: str | None
-    keys: Collection[bytes]
+    keys: Set[bytes]
 
     def has_origin(self, origin: Origin) -> bool:
         return origin.shape in self.shapes and self.address in (None, origin.address)
@@ -79,6 +86,19 @@ class Boundary:
     time_ms: int
 
 
+class CountOlderWrites(SimpleHistoryRequest[UnselectedWrites], tag="count_older_writes", frozen=True, kw_only=True):
+    """Continues a search in a vault, before the `start` of the local log."""
+
+    shapes: ShapeFilter
+    start: Boundary
+
+
+def count_older_writes(request: CountOlderWrites, pipe: SimplePipe) -> UnselectedWrites:
+    history, start = request.source.open(), request.start
+    search = UnselectedSearch(request.shapes, start, start, history.corrections)
+    return search.read(history.log, start.log_index, pipe.step, is_whole=bool(history.vaults))[0]
+
+
 @dataclass(slots=True)
 class _Tally:
     rows: int = 0
@@ -97,11 +117,16 @@ class _Tally:
 
 
 class UnselectedSearch:
-    """Counts the writes that `shapes` recognizes before, during and after the selection from `first` to `last`."""
+    """Counts the writes that `shapes` recognizes before, during and after the selection from `first` to `last`.
+
+    Attributes:
+        rest: the request that completes the search, if it has reached the start of a log that is not whole.
+    """
 
     def __init__(
         self, shapes: ShapeFilter, first: Boundary, last: Boundary, corrections: Sequence[SkewedRange]
     ) -> None:
+        self.rest: CountOlderWrites | None = None
         self._shapes = shapes
         self._first, self._last = first, last
         self._corrections = corrections
@@ -123,23 +148,29 @@ class UnselectedSearch:
             needs=lambda columns: (columns.log_index == first.log_index) | (columns.log_index == last.log_index),
             on_records=None if shapes.keys else self._count_records,
             keys=shapes.keys,
+            users={user for user, _ in shapes.shapes},
             has_table=shapes.table_ids.__contains__,
             progress=lambda log_index: progress("similar", log_index - oldest, last_index - oldest),
         )
         if not all([self._count_entries(reader.read(*part)) for part in earlier]):  # noqa: C419  (tries each part)
             self._before.searched_ms = first.time_ms
-        elif len(earlier) > 1 or not is_whole:
+        elif any(log.ranges.gaps(oldest, first.log_index)):
             self._before.searched_ms = self._start_ms(log)
+        elif not is_whole:
+            self._before.searched_ms = start_ms = self._start_ms(log)
+            shapes = replace(shapes, table_ids=list(shapes.table_ids))
+            self.rest = CountOlderWrites(shapes=shapes, start=Boundary(oldest, 0, start_ms))
         if not self._count_entries(reader.read(first.log_index, last_index)):
             self._after.searched_ms = last.time_ms
         return self._before.result(), self._during.rows, self._after.result()
 
     def _start_ms(self, log: Log) -> int:
         """Returns the time from which the log leads to the selection without a gap."""
-        *_, part = log.ranges.between(0, self._first.log_index)
         with suppress(RewindError):  # it has just expired
-            entry = next(entry for entry in log.read(*part) if entry.payload)
-            return corrected_ms(self._corrections, entry.log_index, entry.time_ms)
+            for part in list(log.ranges.between(0, self._first.log_index))[-1:]:
+                for entry in log.read(*part):
+                    if entry.payload:
+                        return corrected_ms(self._corrections, entry.log_index, entry.time_ms)
         return self._first.time_ms
 
     def _count_entries(self, entries: Iterable[LogEntry]) -> bool:

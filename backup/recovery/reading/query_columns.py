@@ -180,11 +180,15 @@ def _looked_up(numbers: Column, value: Callable[[int], int], dtype: type) -> Col
 
 
 def decode_summaries(
-    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]], corrections: Sequence[SkewedRange]
+    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]],
+    corrections: Sequence[SkewedRange],
+    *,
+    with_queries: bool,
 ) -> QueryColumns:
     """Decodes consecutive runs, each given as its first entry, its summary, and all summaries of its file.
 
-    Raises ValueError or LookupError if one is malformed.
+    Unless `with_queries`, returns only the records that stand for entries, which costs much less. Raises ValueError or
+    LookupError if a run is malformed.
     """
     index_steps, time_steps, client, pattern, age, first_position = _fields([summary for _, summary, _ in runs])
     counts = [summary.count for _, summary, _ in runs]
@@ -194,6 +198,10 @@ def decode_summaries(
     for skewed in reversed(corrections):  # the first that covers an entry applies
         wrong = slice(*log_index.searchsorted([skewed.first_index, skewed.last_index + 1]))
         time_ms[wrong] = written_ms[wrong] - skewed.ahead_ms
+    if not with_queries:
+        at = np.flatnonzero(pattern < FIRST_PATTERN)
+        zeros, empty = np.zeros(len(at), np.int64), [Pattern()] * FIRST_PATTERN
+        return QueryColumns(log_index[at], time_ms[at], zeros, zeros > 0, zeros, pattern[at], lambda _: Origin(), empty)
 
     clients, patterns = _join_dictionaries(runs, client, pattern)
     text_numbers = {text: number for number, text in enumerate(dict.fromkeys(one.text for one in patterns))}

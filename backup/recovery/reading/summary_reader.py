@@ -50,6 +50,7 @@ class SummaryReader:
         only: the runs whose row writes matter at all.
         needs: marks the records whose entries are needed.
         keys: the entries that write these keys are needed too, in the tables that `has_table` accepts.
+        users: if given, the records of other users may be left out.
         progress: receives the log index that has been reached.
     """
 
@@ -61,6 +62,7 @@ class SummaryReader:
     needs: Callable[[QueryColumns], Column] | None = None
     keys: Collection[bytes] = ()
     has_table: Callable[[int], bool] = lambda table_id: True
+    users: Collection[str] | None = None
 
     def read(self, first: int, last: int) -> Iterator[LogEntry]:
         """Raises the errors of `Log.read`."""
@@ -101,8 +103,12 @@ class SummaryReader:
             return None
         from rewinddb.backup.recovery.reading.query_columns import decode_summaries
 
+        files = {id(run.file): run.file for run in runs}.values()
+        users = {user for file in files for summary in file for user, _ in summary.clients}
+        with_queries = self.users is None or not users.isdisjoint(self.users)
+        parts = [(run.filter.first_index, run.summary, run.file) for run in runs]
         try:
-            return decode_summaries([(run.filter.first_index, run.summary, run.file) for run in runs], self.corrections)
+            return decode_summaries(parts, self.corrections, with_queries=with_queries)
         except MALFORMED as error:
             logger.warning("the query summaries from entry %d are invalid: %r", runs[0].filter.first_index, error)
             return None

@@ -17,7 +17,7 @@ from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest, HistorySource, SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RetryPolicy
-from rewinddb.backup.service.archiver import OK, STARTING, Archiver, LogState
+from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE, Archiver, LogState
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, VaultDocument
 from rewinddb.backup.service.vault_probe import kill_if_vault_hangs
@@ -231,6 +231,10 @@ class HistoryReader:
             await self._sleeper.sleep(ahead_ms / 1000)
             now_ms = max(self._documents.now_ms(), max(times))
         return now_ms
+
+    def has_available_vault(self) -> bool:
+        """Whether some vault is not known to be failing."""
+        return any(one.display_state not in (UNAVAILABLE, REFUSED) for one in self._archiver.statuses.values())
 
     def list_vault(self, name: object) -> Deferred[VaultListing] | None:
         """Lists the named vault. Returns None if there is none."""

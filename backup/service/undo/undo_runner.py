@@ -7,6 +7,7 @@ An undo can be interrupted anywhere. It then reads the log again and resumes aft
 
 from __future__ import annotations
 
+import logging
 import secrets
 import sys
 from collections import Counter
@@ -16,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from msgspec import UNSET
+from twisted.internet.defer import CancelledError
 
 from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter, WrittenTable
@@ -45,13 +47,17 @@ from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
+from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 
+log = logging.getLogger("rewinddb.backup")
+
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
 PHASES: Final = {"log": "finding the queries", "similar": "finding similar writes", "rows": "reading the rows"}
-"""The worker's phases: their description, and the percentage at which each begins"""
+"""The worker's phases and their descriptions, in order."""
 
+MAX_VAULT_SEARCH_S: Final = 30  # for which a repair may wait for a vault that it does not need
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
 MAX_LISTED_TABLES: Final = 10  # in a warning
@@ -154,6 +160,7 @@ class UndoRunner:
 
             check()
             _check_filter(row, found, request.successors, ports.data.catalog)
+            found = await self._with_older_writes(job, found)
             job.row = _with_findings(job.row, found, ports.data.catalog)
             if found.changes:
                 expired = _expired_tables(row, found)
@@ -172,6 +179,23 @@ class UndoRunner:
             await receiver.result()
         finally:
             await receiver.close()
+
+    async def _with_older_writes(self, job: Job[UndoJob], found: TargetsFound) -> TargetsFound:
+        """Adds the similar writes that only a vault has. If that fails, the report says where the search ended."""
+        if found.older is UNSET or not self._history.has_available_vault():
+            return found
+        job.row = replace(job.row, phase=PHASES["similar"])
+        search, on_cancel = self._history.run(found.older), job.on_cancel
+        timeout = self._ports.launcher.call_later(MAX_VAULT_SEARCH_S, search.cancel)
+        try:
+            return replace(found, before=(await job.wait_for(search)).followed_by(found.before))
+        except (WorkerFailed, CancelledError) as error:
+            log.warning("an undo could not search a vault for similar writes: %s", str(error) or "timed out")
+            return found
+        finally:
+            job.on_cancel = on_cancel
+            if timeout.active():
+                timeout.cancel()
 
 
 def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 from pathlib import Path
 
 import msgspec
 import pytest
 
-from rewinddb.backup.recovery.queries import write_groups, write_series
+from rewinddb.backup.recovery.queries import large_write_samples, large_writes, write_groups, write_series
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading import history, local_filters, summary_reader
@@ -16,6 +17,7 @@ from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import query_summaries
+from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.history_requests import log_info, source_of
@@ -106,6 +108,46 @@ def test_summarized_segments_are_not_read(tmp_path: Path) -> None:
     found = read_histories(tmp_path, None, QueryId(40, last=44), vault=past.access).events["targets"]
     assert found["before"] == {"rows": 38, "time": second(2), "until": second(39), "searched_to": None}
     assert (found["between"], found["after"]["rows"], found["after"]["searched_to"]) == (3, 46, None)
+
+
+@pytest.mark.slow
+def test_undo_of_a_rare_user_is_that_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(summary_reader, "BATCH_RECORDS", 1)
+    past = routine(tmp_path, 20)
+    for others in ([], [PutSystem("notes", "unsummarized", {})], []):
+        past.marks = OriginMarks()
+        past.by(WritingQuery("job", "10.0.0.9", "fix"), put_row(1, 1), *others)
+        past.write(put_row(1, 2))
+        for key in range(20):
+            write(past, 1, put_row(1, key))
+    past.ship(*((first, min(first + 9, past.last_index)) for first in range(1, past.last_index, 10)))
+    request = partial(read_histories, tmp_path, None, vault=past.access, user="job", from_ms=30_000, to_ms=50_000)
+    expected = request().events["targets"]
+    add_vault_filters(past.vault)
+    assert request().events["targets"] == expected
+    assert (expected["before"]["rows"], expected["changes"], expected["after"]["rows"]) == (1, 1, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_more_loops_than_a_day_lists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+    """They overlap, and cross midnight."""
+    for module in (large_writes, large_write_samples):
+        monkeypatch.setattr(module, "MIN_LOOP_ROWS", 10)
+    monkeypatch.setattr(large_writes, "MAX_PER_DAY", 2)
+    past, rng = routine(tmp_path, 1), random.Random(seed)
+    past.later_ms += large_writes.DAY_MS - 150_000
+    for _ in range(600):
+        past.later_ms -= 600
+        past.marks = OriginMarks()
+        past.by(WritingQuery("app", "", f"loop {rng.randrange(5)}"), put_row(1, 1))
+    past.ship()
+    source = source_of({"vault": past.access})
+    request = FindActivity(from_ms=0, to_ms=2 * large_writes.DAY_MS, step_ms=3_600_000, source=source)
+    expected = find_activity(request, NullPipe())
+    add_vault_filters(past.vault)
+    assert find_activity(request, NullPipe()) == expected
+    assert len(expected.large) == 4
 
 
 @pytest.mark.slow

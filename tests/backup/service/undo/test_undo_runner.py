@@ -6,7 +6,9 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoneQuery
+from rewinddb.backup.recovery.queries.unselected_writes import Boundary, CountOlderWrites, ShapeFilter, UnselectedWrites
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.undo.undo_runner import MAX_VAULT_SEARCH_S
 from rewinddb.cli.undo_report import format_undo
 from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import PUT_ROW
@@ -19,7 +21,7 @@ QUERY = {"query": "1", "time": "", "until": "", "user": "bob", "address": "", "t
 QUERIES = [{**QUERY, "queries": 1, "rows": 0}]
 
 
-def start_undo(world):
+def start_undo(world, **found):
     """Starts an undo and returns its worker, which has found a query that changed nothing."""
     world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "user": "bob", "since": "-1h"}))
@@ -27,10 +29,32 @@ def start_undo(world):
     Path(worker.job["scratch"]).mkdir(parents=True)
     queries = [UndoneQuery(**query) for query in QUERIES]
     worker.say(
-        to_datum(TargetsFound(log_index=1, queries=queries, more_queries=2, tables={}, changes=0, unattributed=[]))
+        to_datum(
+            TargetsFound(log_index=1, queries=queries, more_queries=2, tables={}, changes=0, unattributed=[], **found)
+        )
     )
     world.turn(0)
     return worker
+
+
+@pytest.mark.parametrize("fault", ["hangs", "fails", "is cancelled"])
+def test_undo_does_not_depend_on_the_search_of_a_vault(world, fault):
+    world.add_vault()
+    world.launcher.hanging.add("count_older_writes")
+    older = CountOlderWrites(shapes=ShapeFilter(set(), [], None, set()), start=Boundary(1, 0, 0))
+    before = UnselectedWrites(rows=0, searched_to="2027-01-01T00:00:00.000Z")
+    start_undo(world, older=older, before=before).answer(None)
+    [search] = world.until(lambda: world.launcher.of("count_older_writes"))
+    if fault == "is cancelled":
+        world.ask(UNDOS.get("u").delete())
+        assert world.until(lambda: search.done.called)
+        return
+    if fault == "fails":
+        search.answer(WorkerFailed("out of memory"))
+    world.turn(0, MAX_VAULT_SEARCH_S)
+    row = world.ask(UNDOS.get("u"))
+    assert (row["state"], row["writes_before"]["searched_to"]) == ("successful", before.searched_to)
+    assert search.done.called
 
 
 @pytest.mark.parametrize(("outcome", "error"), [(None, None), (WorkerFailed("it is damaged"), "it is damaged")])
