@@ -186,7 +186,7 @@ class UndoRunner:
             return found
         job.row = replace(job.row, phase=PHASES["similar"])
         search, on_cancel = self._history.run(found.older), job.on_cancel
-        timeout = self._ports.launcher.call_later(MAX_VAULT_SEARCH_S, search.cancel)
+        self._ports.launcher.call_later(MAX_VAULT_SEARCH_S, search.cancel)
         try:
             return replace(found, before=(await job.wait_for(search)).followed_by(found.before))
         except (WorkerFailed, CancelledError) as error:
@@ -194,8 +194,6 @@ class UndoRunner:
             return found
         finally:
             job.on_cancel = on_cancel
-            if timeout.active():
-                timeout.cancel()
 
 
 def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:
