@@ -6,6 +6,7 @@ Fields have dotted names such as `address.city`, or `items.0.price` within an ar
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator
 from typing import Any, Final
 
@@ -67,6 +68,11 @@ class FieldSelection:
     def changes_ignored(self, row: Any, result: Any) -> bool:
         """Whether two versions of a row differ at an ignored position."""
         return _differ_in(self.positions & self.ignore, row, result)
+
+    def changes_ignored_array(self, row: Any, result: Any) -> bool:
+        """Whether two versions of a row differ in an array that has an ignored position."""
+        arrays = {re.split(r"\.\d+(?:\.|$)", name)[0] for name in self.positions & self.ignore}
+        return not all(is_same(named_value(row, name), named_value(result, name)) for name in arrays)
 
 
 ALL_FIELDS: Final = FieldSelection()

@@ -422,7 +422,8 @@ class _RowUndo:
             self._selected_paths = list(reverted_paths(before, after, self._selected))
         result = self._value(self._still_to_revert(self._selected, after, ()), after, row, ())
         if self._fields.positions:  # later writes may have moved an ignored item, so each run is checked too
-            self._changes_ignored |= self._fields.changes_ignored(after, self._selected) and not is_same(result, row)
+            if self._fields.changes_ignored(after, self._selected):
+                self._changes_ignored |= self._fields.changes_ignored_array(row, result)
             if self._fields.misses_item(before, after):
                 self._history.has_moved_item = True
                 self._note(UnitState.CONFLICT)

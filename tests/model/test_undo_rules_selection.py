@@ -185,3 +185,12 @@ def test_skipped_row_keeps_its_atomic_query(fields):
     histories = [history_of([LAMP], [item], unit="7") for item in (SPOILED, LAMP | {"qty": 2, "price": 12})]
     results, kept = undo_units(histories, (), (), (), lambda: None, fields=fields)
     assert kept == {"7"} and [one.row for one in results] == [one.row for one in histories]
+
+
+def test_conflict_in_an_array_with_an_ignored_position_spares_other_fields():
+    builder = HistoryBuilder(text({"total": 49, "items": [{"qty": 1, "price": 23}]}))
+    for position, price in enumerate((0, 77), 1):
+        builder.add(text({"total": 0, "items": [{"qty": 9, "price": price}]}), position, is_target=position == 1)
+    result = undo_row(builder.history, "", fields=FieldSelection(ignore=["items.0.qty"]))
+    assert json.loads(result.row) == {"total": 49, "items": [{"qty": 9, "price": 77}]}
+    assert result.conflicts
