@@ -84,7 +84,7 @@ docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 
 site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual
-	tar cf - *.md docs conf/*.yaml integration/*/__init__.py integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
+	tar cf - *.md docs conf/*.yaml deploy/haproxy.cfg integration/*/__init__.py integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
 		| tar xf - -C build/manual
 	$(BIN)/mkdocs build
 
