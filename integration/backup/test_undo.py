@@ -34,6 +34,7 @@ class Shop:
         self.prices = {number: number % 90 + 10 for number in range(ROWS)}
         self.sold = dict.fromkeys(range(ROWS), 0)
         self._is_open = True
+        self._is_undoing = threading.Event()
         with self.connect() as conn:
             r.db_create("shop").run(conn)
             for table in ("items", "orders"):
@@ -79,11 +80,17 @@ class Shop:
                     time.sleep(0.05)
             if not self._is_open:
                 return
+            self._is_undoing.wait(0.05)
 
     def make_a_mistake(self):
         with self.connect(user="anna", password="lunch") as conn:
             said = ITEMS.filter({"old": True}).update({"price": 0, "sale": True}).run(conn)
             assert said["replaced"] == WRONG
+
+    def undo(self, name):
+        """Sales are slow until now, and then as fast as possible."""
+        self._is_undoing.set()
+        return command(self.port, "undo", name)
 
     def check(self, sold=20):
         """Checks that all prices are correct and that no sale is missing. `sold` is the minimum number of sales."""
@@ -133,7 +140,7 @@ def test_writes_and_undo_restore_prices(start):
         shop.make_a_mistake()
         sold = sum(shop.sold.values())
         wait_until(lambda: sum(shop.sold.values()) > sold + 10)
-        row = command(shop.port, "undo", find(shop.port))
+        row = shop.undo(find(shop.port))
     assert (row["changed"], row["in_conflict"]) == (WRONG, {})
     shop.check()
     with shop.connect() as conn:
@@ -209,7 +216,7 @@ def test_undo_survives_leader_failure(cluster):
         shop.make_a_mistake()
         name = find(shop.port)
         killed = pool.submit(kill_in_the_middle, leader, follower)
-        row = command(shop.port, "undo", name)
+        row = shop.undo(name)
         assert 0 < killed.result() < WRONG
     assert (row["changed"], row["unchanged"], row["in_conflict"]) == (WRONG, 0, {})
     shop.check()

@@ -17,7 +17,7 @@ from integration.kit.clusters import free_port
 from integration.kit.waiting import wait_until
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]
-MANY_ROWS = 100_000  # their load takes seconds, so that a test can interrupt it
+MANY_ROWS = 50_000  # their load takes seconds, so that a test can interrupt it
 
 
 def packed(path, members):

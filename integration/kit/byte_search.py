@@ -2,6 +2,7 @@
 
 import os
 from contextlib import nullcontext, suppress
+from functools import lru_cache
 from pathlib import Path
 
 import zstandard
@@ -24,7 +25,8 @@ def files_with(secrets, *directories, keyring=None):
         for parent, _, names in os.walk(directory):
             for path in (Path(parent, name) for name in names):
                 with suppress(FileNotFoundError):  # the server is running
-                    if any(needle in text for text in _decodings(path, directory, keyring) for needle in needles):
+                    texts = (text.rstrip(b"\0") for text in _decodings(path, directory, keyring))  # preallocated space
+                    if any(needle in text for text in texts for needle in needles):
                         found.append(f"{directory.name}/{path.relative_to(directory)}")
     return sorted(found)
 
@@ -52,17 +54,19 @@ def _with_frames(text):
         at = text.find(ZSTD_MAGIC, at + 1)
 
 
+@lru_cache(maxsize=64)
 def _lz4_blocks(table):
-    """Yields the LZ4 blocks of a small RocksDB table file, which are found by trying every offset."""
-    at = 0
+    """Returns the LZ4 blocks of a small RocksDB table file, which are found by trying every offset."""
+    at, blocks = 0, []
     while at < len(table):
         try:
             block, end = _lz4_block(table, at)
         except (IndexError, ValueError):
             at += 1
         else:
-            yield block
+            blocks.append(block)
             at = end + TRAILER_BYTES
+    return blocks
 
 
 def _lz4_block(table, at):
