@@ -22,6 +22,7 @@ from rewinddb.wal.log_tail import EntriesGone
 log = logging.getLogger("rewinddb.readers")
 
 MAX_CATCH_UP_S: Final = 0.25  # a read that would wait longer is forwarded to the server
+MAX_UNREADABLE_S: Final = 30  # for which an entry is retried after a read error, before the feeds fail
 POLL_INTERVAL_S: Final = 0.001
 INLINE_BYTES: Final = 16 << 10  # log bytes applied inline for a point read, blocking other queries
 
@@ -56,6 +57,7 @@ class ReaderData(ReadOnlyData):
         self.catalog: Catalog = rows.catalog
         self.view: Callable[[], SnapshotRows] = rows.view
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
+        self._unreadable_after, self._unreadable_since_s = -1, 0.0
 
     @property
     def applied_index(self) -> int:
@@ -120,11 +122,20 @@ class ReaderData(ReadOnlyData):
         try:
             return self._follower.follow(up_to, max_bytes)
         except EntriesGone as error:
-            if not self.is_behind:
-                log.warning("reader needs a new checkpoint: %s", error.message)
-                self.is_behind = True
-                self._on_log_gap()
-            return False
+            self._skip_log(error.message)
+        except OSError as error:
+            if self._unreadable_after != self.applied_index:
+                log.warning("reader cannot read the log: %s", error)
+                self._unreadable_after, self._unreadable_since_s = self.applied_index, self._fibers.seconds()
+            elif self._fibers.seconds() > self._unreadable_since_s + MAX_UNREADABLE_S:
+                self._skip_log(str(error))
+        return False
+
+    def _skip_log(self, reason: str) -> None:
+        if not self.is_behind:
+            log.warning("reader needs a new checkpoint: %s", reason)
+            self.is_behind = True
+            self._on_log_gap()
 
     def index_ready(self, index_id: int) -> bool:
         """Returns True, or forwards the query: an index that is not ready here may be ready on the server."""

@@ -42,7 +42,7 @@ class LogFollower:
     def follow(self, up_to: int, max_bytes: int = STEP_BYTES) -> bool:
         """Applies about `max_bytes` of entries towards `up_to`. Returns whether it was reached.
 
-        If the disk is full, a later call resumes. Raises EntriesGone if the log has been released.
+        If the disk is full, a later call resumes. Raises EntriesGone if the log has been released, or OSError.
         """
         try:
             return self._follow(up_to, max_bytes)

@@ -3,7 +3,7 @@
 import pytest
 
 from rewinddb.model.errors import NotLeader
-from rewinddb.server.readers.data import ReaderData, ServerOnlyComponent
+from rewinddb.server.readers.data import MAX_UNREADABLE_S, ReaderData, ServerOnlyComponent
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, MAX_SLOT_VALUE, SOFT, TERMS_VERSION
 from rewinddb.wal.log_tail import EntriesGone
 from tests.server.data.replica_fakes import NoRows
@@ -15,12 +15,14 @@ class Follower:
     def __init__(self, step=100):
         self.applied_index = 0
         self.step = step
-        self.is_gone = False
+        self.is_gone = self.is_unreadable = False
         self.terms_version = 0
 
     def follow(self, up_to, max_bytes=0):
         if self.is_gone:
             raise EntriesGone("gone")
+        if self.is_unreadable:
+            raise OSError(5, "Input/output error")
         self.applied_index = max(self.applied_index, min(up_to, self.applied_index + self.step))
         return self.applied_index >= up_to
 
@@ -57,6 +59,22 @@ def test_get_applies_the_published_index_first():
     world.slots[APPLIED] = 5
     assert world.data.can_read()
     assert world.data.applied_index == 5
+
+
+def test_read_error_is_retried_until_it_counts_as_a_gap():
+    world = World()
+    for world.slots[APPLIED] in (5, 6):
+        world.follower.is_unreadable = True
+        with pytest.raises(NotLeader):
+            world.data.prepare_read("single")
+        world.follower.is_unreadable = False
+        assert world.data.can_read() and not world.lost
+        world.fibers.sleep(MAX_UNREADABLE_S + 1)
+    world.slots[APPLIED], world.follower.is_unreadable = 7, True
+    for _ in range(3):
+        assert not world.data.can_read()
+        world.fibers.sleep(MAX_UNREADABLE_S + 1)
+    assert world.lost == [True]
 
 
 def test_nothing_is_applied_while_a_terms_update_is_pending():
