@@ -11,6 +11,7 @@ class Result(msgspec.Struct):
     is_finished: bool = False
     passed: list[str] = []
     failed: list[str] = []
+    details: list[str] = []  # of each failure, since pytest prints them only if it reaches its end
     skipped: list[str] = []  # the reason of each skipped test
     asserts: set[tuple[str, int]] = set()  # the file and line of each executed assertion
     programs: dict[str, str] = {}
@@ -61,6 +62,7 @@ class Recorder:
         result = self._results[file]
         if report.failed:
             result.failed.append(report.nodeid)
+            result.details.append(report.longreprtext)
         elif report.skipped and not hasattr(report, "wasxfail"):
             result.skipped.append(report.longrepr[2].removeprefix("Skipped: "))
         elif report.when == "call":
