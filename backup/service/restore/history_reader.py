@@ -41,6 +41,7 @@ log = logging.getLogger("rewinddb.backup")
 
 ACTIVE_STATES: Final = (OK, STARTING)
 ARCHIVE_WAIT_S: Final = 3.0
+LABEL_WAIT_S: Final = 30.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
@@ -263,6 +264,8 @@ class HistoryReader:
             raise BadSetting(f"Vault `{vault}` no longer exists.")
         is_local = vault is None and self._is_in_local_window(targets)
         if not is_local:
+            while any(map(self._awaits_label, vaults)):
+                await self._sleeper.sleep(POLL_S)
             await self._wait_for_archiving(vaults, max(map(self._needed_index, targets), default=0))
 
         def rank(vault_id: str) -> tuple[int, int]:
@@ -277,6 +280,17 @@ class HistoryReader:
         found = [paired(vaults[vault_id]) for vault_id in sorted(vaults, key=rank, reverse=True)]
         own = NamedSource("this server", local)
         return found if vault is not None else [own, *found] if is_local else [*found, own]
+
+    def _awaits_label(self, vault_id: str) -> bool:
+        """Whether the archiver is about to label a successor's location. Only that links it to its predecessor."""
+        status = self._archiver.statuses.get(vault_id)
+        return (
+            status is not None
+            and status.display_state == STARTING
+            and not status.document.claimed
+            and is_successor_location(status.document.url)
+            and self._launcher.seconds() < status.began_s + LABEL_WAIT_S
+        )
 
     def _is_in_local_window(self, targets: Sequence[str]) -> bool:
         """Whether the local checkpoints may reach the targets. A drop can be located only by reading the log."""

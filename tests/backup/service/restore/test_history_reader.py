@@ -11,7 +11,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersi
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
-from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, HistoryReader
+from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, LABEL_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.backup.vaults.format.plan import LogEndsEarly
@@ -321,6 +321,20 @@ def test_vault_is_awaited_up_to_needed_index(server, moments, oldest, shipped):
     server.archivable_index, server.oldest = 12, oldest
     sources(server, moments)
     assert server.statuses["far"].shipped_index == shipped
+
+
+@pytest.mark.parametrize(
+    ("location", "labelled_s", "waited_s"),
+    [("00000002-after-00000001", 9, 9), ("00000002-after-00000001", 999, LABEL_WAIT_S), ("00000002", 9, 0)],
+)
+def test_label_of_a_successor_is_awaited(server, location, labelled_s, waited_s):
+    class Starting(ArchiveStatus):
+        began_s, document = 0, parse_vault("new", {"url": f"file:///new/clusters/{location}"}, 0)
+        display_state = property(lambda _: "starting" if server.now_s < labelled_s else "ok")
+
+    server.statuses["new"] = Starting(None)
+    sources(server, [])
+    assert server.now_s == pytest.approx(waited_s, abs=0.1)
 
 
 def test_chosen_vault_is_only_source_with_bounded_wait(server):
