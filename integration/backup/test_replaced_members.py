@@ -76,7 +76,8 @@ def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start
     assert SYSTEM.table("backups").count().run(conn) == 1
     assert restored_keys(start, tmp_path) == ["mistake", "padding", "paused"]
     undo = done(conn, "undos", user="admin", since=since)
-    assert (undo["deleted"], undo["warnings"]) == (1, [])
+    assert (undo["deleted"], undo["writes_before"]["rows"]) == (1, 21)  # only the vault has those
+    assert ["same shape" in warning for warning in undo["warnings"]] == [True]
     assert undo["taken_back"][0]["text"].startswith('r.table("items").insert')
 
 
