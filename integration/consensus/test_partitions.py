@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -12,6 +13,7 @@ from rethinkdb import errors, r
 from integration.kit.clusters import Cluster
 from integration.kit.every_query import ask_every_query, lose_entries
 from integration.kit.waiting import wait_until
+from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
 
 T = r.table("t")
 
@@ -102,3 +104,22 @@ def test_rethinkdb_restore_delivers_every_row_or_fails(cluster, tmp_path):
         cluster.successor_of(leader)
         cluster.heal()
         assert restore.wait() != 0 or T.count().run(conn) == rows
+
+
+def test_reelected_leader_fails_no_write_of_its_new_term(cluster):
+    """Its unconfirmed write makes its log the longer one, so it wins the next election."""
+    leader, followers = cluster.leader(), cluster.followers()
+    connections = [leader.connect() for _ in range(4)]
+    for follower in followers:
+        follower.kill()
+    assert isinstance(outcome(T.insert({}), connections[0]), errors.ReqlAvailabilityError)
+    followers[0].start()
+    wait_until(lambda: T.insert({}).run(connections[0])["inserted"], "the election")
+    until_s = time.monotonic() + OLD_LEADER_TIMEOUT_S
+
+    def write(conn):
+        while time.monotonic() < until_s:
+            assert T.insert({}).run(conn)["inserted"] == 1
+
+    with ThreadPoolExecutor(len(connections)) as pool:
+        list(pool.map(write, connections))

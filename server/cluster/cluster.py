@@ -203,6 +203,7 @@ class Cluster:
         self._members_revision = -1  # catalog revision of the cached members
         self._addresses: dict[int, str] = {}  # the addresses that members reported
         self._previous_leader: int | None = None
+        self._led_raft_term = 0  # the last in which this member was the leader
         self._pending_change = 0  # the log index of the last change proposed here
         self._stepped_down_s = self._found_no_successor_s = float("-inf")
         self._document_update = BackgroundTask("the update of this member's document", log, level=logging.INFO)
@@ -439,8 +440,10 @@ class Cluster:
                 self._reactor.callLater(
                     self._silence_s, self._abandon_forwarded, before, self._forwarder.forwarded_count
                 )
-        if before == self.member_id and now != self.member_id:
-            self._reactor.callLater(OLD_LEADER_TIMEOUT_S, self._node.fail_waiters, self._node.core.raft_term)
+        if now == self.member_id:
+            self._led_raft_term = self._node.core.raft_term
+        elif before == self.member_id:
+            self._reactor.callLater(OLD_LEADER_TIMEOUT_S, self._node.fail_waiters, self._led_raft_term)
 
     def _abandon_forwarded(self, leader: int, forwarded_count: int) -> None:
         is_silent = self._member_statuses.of(leader, self._silence_s) is None  # a live one still serves its streams
