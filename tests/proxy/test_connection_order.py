@@ -15,7 +15,7 @@ from rethinkdb.ast import ReQLEncoder
 from twisted.internet.task import Clock
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlQueryLogicError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADER_WAIT_S, Forwarder
 from rewinddb.proxy.query_analysis import Ordering, ordering_of
@@ -23,6 +23,7 @@ from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.context.responses import ATOM, DeferredResponse, QueryContext, Response
 
 MEMBERS = (1, 2, 3)
+OLDER = 3  # runs release 0.7.0, which does not refuse a write that was sent in an earlier term
 READER, RELAY = 8, 9  # a reader process of member 1, and that member's end of their channel
 T = r.table("t")
 
@@ -92,7 +93,7 @@ class Process:
         return link.is_up
 
     def checks_chains(self, member):
-        return member != 3  # an older release
+        return member != OLDER
 
 
 class Client(QueryEntryPoint):
@@ -125,6 +126,7 @@ class World:
         self.pool = FiberPool(self.clock, self.clock.seconds)
         self.leader, self.term = 2, 1
         self.links, self.applied = defaultdict(Link), defaultdict(list)
+        self.applied_by = {}
         self.processes = {me: Process(self, me) for me in (*MEMBERS, READER)}
         self.processes[RELAY] = Process(self, RELAY, self.processes[1].forwarder)
         self.clients = [Client(self, process, name) for name, process in enumerate((1, 1, 2, READER))]
@@ -135,6 +137,7 @@ class World:
     def apply(self, body):
         row = orjson.loads(body)[1][1][1]
         self.applied[row["client"]].append(row["n"])
+        self.applied_by[row["client"], row["n"]] = self.leader
 
     def step(self, seconds=0.01):
         rng = self.rng
@@ -196,7 +199,9 @@ def test_writes_take_effect_once_and_in_order(seed, faults):
             if isinstance(write.outcome, ReqlOpFailedError):
                 assert n not in applied
             if write.context.noreply and n in applied:
-                assert max(applied[: applied.index(n) + 1]) == n
+                is_abandoned = isinstance(write.outcome, ReqlOpIndeterminateError)
+                may_be_late = is_abandoned and world.applied_by[client.name, n] == OLDER
+                assert may_be_late or max(applied[: applied.index(n) + 1]) == n
         assert not client.context.needs_fiber
 
 
