@@ -25,6 +25,15 @@ MAX_TRANSFER_TICKS: Final = 30
 URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
 
 
+def _count_unfrozen() -> int:
+    """Returns the number of objects that a collection would scan.
+
+    The list of objects is created and freed within one call of C code, during which no other thread runs. It includes
+    the tuples that other threads are building, and `tuple()` raises SystemError if its result has a second reference.
+    """
+    return sum(map(len, map(gc.get_objects, [None])))
+
+
 class GarbageCollector:
     """The policy of one process. A client is a connection or a feed. Each table and index counts as one too."""
 
@@ -57,11 +66,11 @@ class GarbageCollector:
         _, young_collections, older_collections = gc.get_count()
         if young_collections > 1 or older_collections:  # too many to count, and Python has scanned most of them
             gc.collect(0)
-        elif len(gc.get_objects()) < MAX_UNFROZEN:
+        elif _count_unfrozen() < MAX_UNFROZEN:
             return
         else:
             gc.collect()
-            if len(gc.get_objects()) < MAX_UNFROZEN // 2:
+            if _count_unfrozen() < MAX_UNFROZEN // 2:
                 return
         gc.freeze()
         self._has_frozen = True

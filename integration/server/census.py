@@ -70,7 +70,7 @@ def _resources():
     counts = Counter({name: 0 for name, _ in counters.values()})
     gc.unfreeze()  # the objects from the server's start are not listed otherwise
     gc.collect()
-    for found in gc.get_objects():
+    for found in gc.get_referrers(*counters):  # a list of all objects would hold other threads' unfinished tuples
         if type(found) in counters:
             name, count = counters[type(found)]
             counts[name] += count(found)

@@ -1,8 +1,10 @@
-"""When the whole heap is collected."""
+"""When the whole heap is collected, and that other threads are unaffected."""
 
 import gc
 import sys
+import threading
 import weakref
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -14,6 +16,14 @@ from rewinddb.operating_system.garbage_collector import (
     MAX_UNFROZEN,
     GarbageCollector,
 )
+
+
+@pytest.fixture
+def collector():
+    thresholds, collector = gc.get_threshold(), GarbageCollector()
+    collector.start()
+    yield collector
+    gc.set_threshold(*thresholds)
 
 
 class Cycle:
@@ -73,10 +83,31 @@ def leader_pauses_only_near_its_memory_limit(collector, monkeypatch):
         leader_pauses_only_near_its_memory_limit,
     ],
 )
-def test_frozen_garbage_is_freed(case, monkeypatch):
-    thresholds, collector = gc.get_threshold(), GarbageCollector()
-    collector.start()
-    try:
-        case(collector, monkeypatch)
-    finally:
-        gc.set_threshold(*thresholds)
+def test_frozen_garbage_is_freed(case, collector, monkeypatch):
+    case(collector, monkeypatch)
+
+
+@pytest.mark.slow
+def test_step_does_not_disturb_a_thread_that_builds_a_tuple(collector):
+    may_finish, has_begun = threading.Event(), threading.Event()
+
+    def items():
+        has_begun.set()
+        yield may_finish.wait(60)
+
+    def switch_threads(frame, event, function):
+        """Python may release the GIL after any call of a C function."""
+        if event == "c_return" and function is not gc.get_count:
+            may_finish.set()
+            wait([built])
+
+    with ThreadPoolExecutor(1) as pool:
+        gc.collect()
+        built = pool.submit(tuple, items())
+        assert has_begun.wait(60)
+        sys.setprofile(switch_threads)
+        try:
+            collector.step()
+        finally:
+            sys.setprofile(None)
+    assert built.result() == (True,)
