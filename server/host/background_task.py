@@ -32,6 +32,11 @@ EXPECTED_ERRORS: Final = (RewindError, ReqlError, OSError, Interrupted)
 SERVER_LOG: Final = logging.getLogger("rewinddb.server")
 
 
+def if_unexpected(error: BaseException | None) -> BaseException | None:
+    """Returns the `exc_info` of a log record, so that only a bug is logged with its traceback."""
+    return None if isinstance(error, EXPECTED_ERRORS) else error
+
+
 class BackgroundTask:
     """One kind of background work, of which at most one run is in progress.
 

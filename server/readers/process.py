@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 from rewinddb.conf.settings import Settings
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.server.host import log_output
+from rewinddb.server.host.background_task import if_unexpected
 from rewinddb.server.host.event_loop import GIL_SWITCH_INTERVAL_S, RECURSION_LIMIT, install_reactor
 from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
@@ -74,10 +75,10 @@ class ReaderProcess:
                 self._begin(body)
             elif self._reader is not None:
                 self._reader.handle_message(kind, body)
-        except Exception:
-            log.exception("fatal error in reader")  # the server starts another one
+        except Exception as error:
+            log.error("fatal error in reader: %s", error, exc_info=if_unexpected(error))
             log_output.shut_down()
-            os._exit(1)
+            os._exit(1)  # the server starts another one
 
     def _begin(self, body: Any) -> None:
         import msgspec
