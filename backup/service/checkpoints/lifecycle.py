@@ -35,7 +35,7 @@ from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
-from rewinddb.server.host.background_task import BackgroundTask
+from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
 from rewinddb.server.integrity.records import new_generation
@@ -341,7 +341,7 @@ class CheckpointManager:
         except Exception as error:
             if not self._is_stopped:
                 self._taking.postpone(RETRY_S)
-                log.error("checkpoint maintenance failed: %s", error)
+                log.error("checkpoint maintenance failed: %s", error, exc_info=if_unexpected(error))
             return False
         return True
 
@@ -367,12 +367,12 @@ class CheckpointManager:
             return self._rows.checkpoint(self._directory.begin())
 
         try:
-            made = self._checkpoint_at(await self._in_thread(checkpoint))
+            log_index = await self._in_thread(checkpoint)
         except Overloaded as error:
             log.info("checkpoint skipped: %s", error.message)
             return
         if replaced == self._snapshots_installed:
-            await self._in_thread(self._directory.add, made)
+            await self._in_thread(self._directory.add, self._checkpoint_at(log_index))
             self._refresh()
 
     async def _prune(self, everything: bool) -> None:

@@ -551,7 +551,7 @@ def test_checkpoint_in_progress_during_snapshot_is_discarded(server):
     [(done, log_index)] = under_way
     done.callback(log_index)
     assert server.folder.checkpoints() == []
-    server.pass_time(RETRY_S + 20)
+    server.pass_time(20)
     assert [path.name for path in server.folder.path.iterdir()] == [server.checkpoints.oldest.name]
     assert server.kept == [500]
 
