@@ -13,13 +13,13 @@ from tests.gate.inputs import Tree
 pytestmark = pytest.mark.slow
 
 GATE = """
-import sys
+import glob, sys
 from tests import stages
 from tests.gate.__main__ import main
 command = (*stages.PYTHON, "pytest", "-ptests.requirements", "-ptests.assert_coverage", "--assert-coverage")
 stages.test_all = lambda seed: [
     stages.Stage("command", ("sh", "-c", "echo command >> ran; test ! -e broken")),
-    stages.Stage("files", (*command, *sys.argv[1:]), stages._files(".")),
+    stages.Stage("files", (*command, *sys.argv[1:]), sorted(glob.glob("test_*.py"))),
 ]
 sys.exit(not main("test-all", "", 1))
 """
@@ -34,7 +34,9 @@ def test_it():
 
 
 @pytest.fixture(autouse=True)
-def _project(tmp_path, monkeypatch):
+def _project(tmp_path, tmp_path_factory, monkeypatch):
+    # When pytest exits, it deletes the temporary files of earlier runs. Those of the real suite take minutes.
+    monkeypatch.setenv("TMPDIR", str(tmp_path_factory.mktemp("temporary")))
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.chdir(tmp_path)
