@@ -74,7 +74,7 @@ def test_no_reason():
 @pytest.mark.extended
 def test_dropped_entry_and_dropped_grant_fail_their_tests(tmp_path):
     (tmp_path / "test_inner.py").write_text(TESTS)
-    options = ("-c", ROOT / "pyproject.toml", "-p", "integration.conftest")
+    options = ("-c", ROOT / "pyproject.toml", "-p", "integration.conftest", "--basetemp", tmp_path / "temporary")
     command = [sys.executable, "-m", "pytest", *options, "--check-recovery", "-rf", tmp_path]
     output = subprocess.run(
         command, cwd=ROOT, capture_output=True, text=True, timeout=2 * DEADLINE_S, check=False

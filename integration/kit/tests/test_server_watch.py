@@ -59,6 +59,7 @@ def test_after_failures():
 def test_background_errors_fail_their_test_and_end_its_waits(tmp_path):
     (tmp_path / "test_errors.py").write_text(TESTS)
     options = ["-c", "pyproject.toml", "-o", "addopts=", "-p", "no:twisted", "-p", "no:cacheprovider"]
+    options += ["--basetemp", str(tmp_path / "temporary")]  # otherwise pytest deletes the files of earlier runs
     command = [sys.executable, "-m", "pytest", *options, "-p", "integration.conftest", str(tmp_path)]
     output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=DEADLINE_S, check=False).stdout
     failed = set(re.findall(r"^(?:FAILED|ERROR) \S*::test_(\w+)", output, re.MULTILINE))
