@@ -1,0 +1,54 @@
+"""The ways to repair an accident that hits every row."""
+
+from __future__ import annotations
+
+from rethinkdb import r
+
+from benchmarks.large_table.built_table import BuiltTable
+from benchmarks.large_table.measured_server import Cost
+from benchmarks.large_table.orders import ORDERS, check_orders, order
+
+
+def measure_undrop(table: BuiltTable) -> None:
+    with table.serve() as server:
+        r.table_drop("orders").run(server.conn)
+        server.wait_for_compactions()
+        with server.measuring() as cost:
+            server.command("undrop", "test.orders")
+        check_orders(server.conn, range(table.rows))
+    _report(table, "`undrop`", cost)
+
+
+def measure_restore(table: BuiltTable) -> None:
+    """A restore copies the whole table, however few rows differ."""
+    with table.serve() as server:
+        before = server.now()
+        ORDERS.get(order(0)["id"]).update({"total": 0}).run(server.conn)
+        with server.measuring(with_waits=True) as cost:
+            server.command("restore", "--to", before, "-i", "test.orders", "--replace")
+        check_orders(server.conn, range(table.rows))
+    _report(table, "`restore --replace`", cost)
+    table.report("longest wait of a write to another table during it, CPU ms", cost.write_wait_ms)
+
+
+def measure_undo(table: BuiltTable) -> None:
+    with table.serve() as server:
+        before = server.now()
+        assert ORDERS.update({"total": 0}, durability="soft").run(server.conn)["replaced"] == table.rows
+        server.wait_for_compactions()
+        versions = r.db("rethinkdb").table("history").get(["test", "orders", order(0)["id"], {"limit": 1}])
+        query = versions["versions"][0]["query"].run(server.conn)
+        for label, arguments in (
+            ("`diff` of an update of every row", ("diff", "--from", before, "--to", "latest", "test.orders")),
+            ("preview of its undo", ("undo", query, "--dry-run")),
+            ("its undo", ("undo", query)),
+        ):
+            with server.measuring() as cost:
+                server.command(*arguments)
+            _report(table, label, cost)
+        check_orders(server.conn, range(table.rows))
+
+
+def _report(table: BuiltTable, task: str, cost: Cost) -> None:
+    table.report(f"{task}, CPU s", cost.cpu_s)
+    table.report(f"{task}, MB of disk", cost.disk_mb)
