@@ -29,7 +29,7 @@ from rewinddb.reql.terms import live
 
 log = logging.getLogger("rewinddb.proxy")
 
-CHECK_INTERVAL_S: Final = 0.05
+CHECK_INTERVAL_S: Final = 0.01  # a query can allocate 20 MB in this time
 LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
@@ -50,6 +50,9 @@ class MemoryUsage(Protocol):
     def used_bytes(self) -> int: ...
     @property
     def max_bytes(self) -> int: ...
+    @property
+    def container_spare_bytes(self) -> Callable[[], int]:
+        """Returns how much more all processes of its container may allocate together, which may be negative."""
 
 
 class QueryGuard:
@@ -60,6 +63,7 @@ class QueryGuard:
         thread_s: Returns the CPU time of the thread that runs the fibers.
         on_long_step: Called, possibly repeatedly, with an item that blocks the reactor for over `LONG_STEP_S`.
         has_written: Returns whether a fiber's query has written anything so far.
+        release_memory: Returns the heap's free pages to the system.
     """
 
     def __init__(
@@ -70,6 +74,7 @@ class QueryGuard:
         thread_s: Callable[[], float] = time.thread_time,
         on_long_step: Callable[[Any], object] = lambda item: None,
         has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None,
+        release_memory: Callable[[], object] = lambda: None,
     ) -> None:
         self._pool = pool
         self._memory = memory
@@ -77,6 +82,8 @@ class QueryGuard:
         self._thread_s = thread_s
         self._on_long_step = on_long_step
         self._has_written = has_written
+        self._release_memory = release_memory
+        self._victim: tuple[Fiber, Any] | None = None  # the last aborted fiber and its item, until that has ended
         self._used = memory.used_bytes()
         self._tolerated = 0  # usage above the limit that is tolerated, since it may already have been freed
         self._seen: WeakSet[Fiber] = WeakSet()  # fibers that were running when a signal arrived
@@ -86,21 +93,31 @@ class QueryGuard:
     def check(self, signal: int, frame: FrameType | None) -> None:
         """Checks the limits, and raises Ended if the running query must be aborted."""
         fiber = self._pool.current
+        if self._victim is not None and self._victim[0].item is not self._victim[1]:
+            self._release_after_abort()
         used = self._memory.used_bytes()
         grown, self._used = used - self._used, used
         if fiber is not None:
             self._attribute_usage(fiber, grown)
             if self._pool.run_s() >= LONG_STEP_S:
                 self._on_long_step(fiber.item)
-        if used > max(self._memory.max_bytes, self._tolerated):
-            self._free_memory(fiber, frame, used)
-        elif used <= self._memory.max_bytes:
+        limit = min(self._memory.max_bytes, used + self._memory.container_spare_bytes())
+        if used > max(limit, self._tolerated):
+            self._free_memory(fiber, frame, used, limit)
+        elif used <= limit:
             self._tolerated = 0
         if fiber is not None and self._thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
             name = self._describe(fiber.item)
             if name is not None:
                 log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
                 raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
+
+    def _release_after_abort(self) -> None:
+        """Otherwise each retry of the query would refill the heap unnoticed, and be aborted above the last one."""
+        self._victim = None
+        self._release_memory()
+        self._used = self._memory.used_bytes()
+        self._tolerated = min(self._tolerated, self._used + MIN_VICTIM_BYTES)
 
     def _abort_error(self, fiber: Fiber, reason: str) -> QueryAborted:
         if self._has_written(fiber):
@@ -114,7 +131,7 @@ class QueryGuard:
         self._seen.add(fiber)
         fiber.allocated_bytes = max(0, fiber.allocated_bytes + grown)
 
-    def _free_memory(self, current: Fiber | None, frame: FrameType | None, used: int) -> None:
+    def _free_memory(self, current: Fiber | None, frame: FrameType | None, used: int, limit: int) -> None:
         """Ends the query that has allocated the most memory since it began."""
         for fiber in sorted(self._seen, key=lambda fiber: -fiber.allocated_bytes):
             taken = fiber.allocated_bytes
@@ -122,16 +139,16 @@ class QueryGuard:
             if name is None or (fiber is current and not _is_abortable(frame)):
                 continue
             fiber.allocated_bytes = 0
-            self._tolerated = used + MIN_VICTIM_BYTES
+            self._tolerated, self._victim = used + MIN_VICTIM_BYTES, (fiber, fiber.item)
             if fiber.wait is not None and self._has_written(fiber):
                 return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
                 "aborted a query that allocated %s (process uses %s, limit %s): %s",
-                format_size(taken), format_size(used), format_size(self._memory.max_bytes), name,
+                format_size(taken), format_size(used), format_size(max(0, limit)), name,
             )  # fmt: skip
+            source = "that of its container" if limit < self._memory.max_bytes else "setting `limits.memory_bytes`"
             ended = self._abort_error(
-                fiber,
-                "The query was aborted because the server reached its memory limit (setting `limits.memory_bytes`).",
+                fiber, f"The query was aborted because the server reached its memory limit ({source})."
             )
             if fiber is current:
                 raise ended

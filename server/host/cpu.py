@@ -53,17 +53,18 @@ def cpu_wait_s(schedstat: Path = SCHEDSTAT) -> float:
 def start_cpu_timer(interval_s: float, handler: Callable[[int, FrameType | None], None]) -> None:
     """Calls `handler` as a signal handler, on the main thread, after every `interval_s` of CPU time.
 
-    The timer interrupts whatever the process is running, and never wakes an idle process.
+    The timer interrupts whatever the process is running, and never wakes an idle process. It includes the kernel's
+    time, since a process that allocates memory quickly spends most of its time on page faults.
     """
-    signal.signal(signal.SIGVTALRM, handler)
-    signal.siginterrupt(signal.SIGVTALRM, False)  # restart the storage engine's system calls
-    signal.setitimer(signal.ITIMER_VIRTUAL, interval_s, interval_s)
+    signal.signal(signal.SIGPROF, handler)
+    signal.siginterrupt(signal.SIGPROF, False)  # restart the storage engine's system calls
+    signal.setitimer(signal.ITIMER_PROF, interval_s, interval_s)
     atexit.register(stop_cpu_timer)  # without a handler, the signal would kill the process
 
 
 def stop_cpu_timer() -> None:
     """Stops the timer."""
-    signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+    signal.setitimer(signal.ITIMER_PROF, 0)
 
 
 class _SchedAttr(ctypes.Structure):

@@ -3,15 +3,18 @@
 The cache follows RethinkDB's rule for `--cache-size auto`: the memory available at startup, less 1 GiB for the server
 and its queries, halved, and at least 100 MiB. The process limit is seven eighths of the memory available at startup.
 
-Container limits and process limits (`ulimit -v`, `ulimit -d`) cap the available memory.
+Container limits and process limits (`ulimit -v`, `ulimit -d`) cap the available memory. A container's limit covers all
+of its processes, so the limit of each one also falls when the others grow.
 """
 
 from __future__ import annotations
 
 import logging
 import os
+import re
 import resource
-from collections.abc import Sequence
+import sys
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -33,6 +36,11 @@ INACTIVE_FILES: Final = ("inactive_file",)  # counters of a cgroup's page cache
 ALL_FILES: Final = (*INACTIVE_FILES, "active_file")
 V2: Final = ("memory.max", "memory.current", "")
 V1: Final = ("memory.limit_in_bytes", "memory.usage_in_bytes", "total_")
+# The counters of what the kernel cannot reclaim. Without swap, it kills a process when they reach the cgroup's limit.
+V2_HELD: Final = re.compile(rb"^(?:anon|shmem|sock|kernel_stack|pagetables|slab_unreclaimable) (\d+)", re.MULTILINE)
+V1_HELD: Final = re.compile(rb"^total_(?:rss|shmem) (\d+)", re.MULTILINE)
+STAT_BYTES: Final = 8192
+NO_LIMIT_BYTES: Final = 1 << 60
 
 
 def cache_size(setting: int | str) -> int:
@@ -72,10 +80,11 @@ class ProcessMemory:
     def __init__(self, setting: int | str, root: Path = Path("/")) -> None:
         self._statm = _try_open(root / "proc/self/statm")
         self._field = RESIDENT
+        self._containers = list(_limited_cgroups(root))
         if isinstance(setting, int):
             self.max_bytes = setting
             return
-        self.max_bytes = _usable_bytes(self.used_bytes() + available_bytes(root))
+        self.max_bytes = _usable_bytes(self.used_bytes() + available_bytes(root, ALL_FILES))
         for kind, field in ((resource.RLIMIT_DATA, DATA), (resource.RLIMIT_AS, SIZE)):
             limit = resource.getrlimit(kind)[0]
             if limit != resource.RLIM_INFINITY and _usable_bytes(limit) < self.max_bytes:
@@ -86,6 +95,31 @@ class ProcessMemory:
         if self._statm is None:
             return 0
         return int(os.pread(self._statm, 200, 0).split()[self._field]) * resource.getpagesize()
+
+    def container_spare_bytes(self) -> int:
+        """How much the processes of this container may still allocate together. Negative beyond its usable part."""
+        spare = sys.maxsize
+        for stat, counters, limit in self._containers:
+            held = sum(map(int, counters.findall(os.pread(stat, STAT_BYTES, 0))))
+            spare = min(spare, _usable_bytes(limit) - held)
+        return spare
+
+
+def _limited_cgroups(root: Path) -> Iterator[tuple[int, re.Pattern[bytes], int]]:
+    """Yields (its open `memory.stat`, the counters to add up, its limit) for each cgroup that has a memory limit."""
+    for directory, is_v1 in cgroup_directories("memory", root):
+        limit = _cgroup_limit(directory / (V1 if is_v1 else V2)[0])
+        if limit is not None and (stat := _try_open(directory / "memory.stat")) is not None:
+            yield stat, V1_HELD if is_v1 else V2_HELD, limit
+
+
+def _cgroup_limit(path: Path) -> int | None:
+    """None without a limit, which version 2 shows as "max", and version 1 as a huge number."""
+    try:
+        text = path.read_text().strip()
+    except OSError:
+        return None
+    return int(text) if text.isdigit() and int(text) < NO_LIMIT_BYTES else None
 
 
 def _usable_bytes(bytes: int) -> int:
@@ -122,13 +156,12 @@ def _cgroups_headroom(root: Path, reclaimable: Sequence[str]) -> list[int]:
 
 def _cgroup_headroom(directory: Path, limit: str, used: str, prefix: str, reclaimable: Sequence[str]) -> int | None:
     """A cgroup's headroom, or None if it has no limit. `prefix` precedes the names of its counters."""
+    if (limit_bytes := _cgroup_limit(directory / limit)) is None:
+        return None
     try:
-        limit_text = (directory / limit).read_text().strip()
-        if not limit_text.isdigit():  # "max"
-            return None
         taken = int((directory / used).read_text())
         words = (directory / "memory.stat").read_text().split()
     except OSError:
         return None
     taken -= sum(int(words[words.index(prefix + name) + 1]) for name in reclaimable if prefix + name in words)
-    return max(0, int(limit_text) - taken)
+    return max(0, limit_bytes - taken)

@@ -35,7 +35,7 @@ from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.reql.syntax.large_trees import free_nodes
 from rewinddb.server.data.world import QueryDefaults
 from rewinddb.server.host.cpu import TimeSliceTuner, cpu_wait_s, start_cpu_timer
-from rewinddb.server.host.heap import HeapTrimmer
+from rewinddb.server.host.heap import HeapTrimmer, release_free_memory
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.scan_peer import describe_work_item
 from rewinddb.server.system_tables import ServerInfo
@@ -159,7 +159,14 @@ class DriverService:
     ) -> None:
         """Starts the watchdog that aborts queries which use too much memory or never yield."""
         name = partial(describe_work_item, self.clients)
-        guard = QueryGuard(self.clients.fibers, memory, name, on_long_step=on_long_step, has_written=has_written)
+        guard = QueryGuard(
+            self.clients.fibers,
+            memory,
+            name,
+            on_long_step=on_long_step,
+            has_written=has_written,
+            release_memory=release_free_memory,
+        )
         start_cpu_timer(CHECK_INTERVAL_S, guard.check)
 
     def catalog_changed(self, effect: Effect) -> None:

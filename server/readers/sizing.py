@@ -88,6 +88,7 @@ class SharedMemoryBudget:
 
     def __init__(self, own: MemoryUsage, page: SharedPage, slot: int, count: int, total_bytes: int) -> None:
         self._measure = own.used_bytes
+        self.container_spare_bytes = own.container_spare_bytes
         self._slots = page.slots
         self._slot = MEMORY + slot
         self._end = MEMORY + count

@@ -74,9 +74,9 @@ class Driver:
             if event == "call":
                 calls.append((called.f_code.co_filename, called.f_code.co_qualname))
 
-        cpu_timer = signal.setitimer(signal.ITIMER_VIRTUAL, 0)  # its handler would be counted
+        cpu_timer = signal.setitimer(signal.ITIMER_PROF, 0)  # its handler would be counted
         profile(lambda: self.connection.data_received(data), note)
-        signal.setitimer(signal.ITIMER_VIRTUAL, *cpu_timer)
+        signal.setitimer(signal.ITIMER_PROF, *cpu_timer)
         return self.answer(), [call for call in calls if call[0] != __file__]
 
 

@@ -21,10 +21,17 @@ class Memory:
     max_bytes = 100 * MIN_VICTIM_BYTES
 
     def __init__(self) -> None:
-        self.used = 0
+        self.used = self.others = 0
+        self.container_bytes = sys.maxsize
 
     def used_bytes(self) -> int:
         return self.used
+
+    def release(self) -> None:
+        self.used = 0
+
+    def container_spare_bytes(self) -> int:
+        return self.container_bytes - self.others - self.used
 
 
 class Item:
@@ -43,7 +50,9 @@ class Bench:
         self.pool = FiberPool(self.clock, lambda: self.now_s)
         self.memory = Memory()
         self.thread_s = 0.0
-        self.guard = QueryGuard(self.pool, self.memory, lambda item: item.name, lambda: self.thread_s)
+        self.guard = QueryGuard(
+            self.pool, self.memory, lambda item: item.name, lambda: self.thread_s, release_memory=self.memory.release
+        )
         self.ended: list[tuple[str | None, Exception | None]] = []
 
     def signal(self, after_s: float = CHECK_INTERVAL_S) -> None:
@@ -203,6 +212,35 @@ def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
         ("memory", ReqlOpIndeterminateError),
         ("time", ReqlOpIndeterminateError),
     ]
+
+
+def allocating(bench: Bench) -> Any:
+    """A query that never stops growing, and first reuses the free part of the heap."""
+
+    def work() -> None:
+        held = 0
+        while True:
+            held += MIN_VICTIM_BYTES
+            bench.memory.used = max(bench.memory.used, held)
+            bench.signal(0)
+
+    return evaluating(work)
+
+
+def test_other_processes_of_the_container_lower_the_limit(bench: Bench) -> None:
+    bench.memory.container_bytes, bench.memory.others = 50 * MIN_VICTIM_BYTES, 30 * MIN_VICTIM_BYTES
+    bench.run(allocating(bench))
+    ((_, error),) = bench.ended
+    assert isinstance(error, ReqlResourceLimitError) and "container" in error.message
+    assert bench.memory.used == 21 * MIN_VICTIM_BYTES
+
+
+def test_retries_of_an_aborted_query_do_not_raise_the_peak(bench: Bench) -> None:
+    peaks = []
+    for _ in range(5):
+        bench.run(allocating(bench))
+        peaks.append(bench.memory.used)
+    assert peaks == [101 * MIN_VICTIM_BYTES] * 5
 
 
 def test_unattributed_memory_aborts_nothing(bench: Bench) -> None:

@@ -119,3 +119,27 @@ def test_workers_fit_the_container(system, tmp_path, used_mib, cached_mib, worke
     with_groups(tmp_path, "0::/\n")
     make_group(tmp_path / "sys/fs/cgroup", memory.V2, 2 * GIB, used_mib * MIB, 0, cached_mib * MIB)
     assert memory.workers_that_fit(8, tmp_path) == workers
+
+
+V1_STAT = "rss 1\nshmem 1\ntotal_cache {files}\ntotal_rss {anon}\ntotal_rss_huge {anon}\ntotal_shmem {shared}\n"
+V2_STAT = "anon {anon}\nfile {files}\nshmem {shared}\nanon_thp {anon}\ninactive_anon {anon}\nslab_reclaimable 77\n"
+
+
+@pytest.mark.parametrize("setting", ["auto", GIB])
+@pytest.mark.parametrize(
+    ("names", "top", "line", "stat"),
+    [
+        (memory.V2, "sys/fs/cgroup", "0::/box/inner\n", V2_STAT),
+        (memory.V1, "sys/fs/cgroup/memory", "4:memory:/box/inner\n", V1_STAT),
+    ],
+)
+def test_container_counts_all_processes_but_no_page_cache(system, tmp_path, names, top, line, stat, setting):
+    with_groups(tmp_path, line)
+    box = tmp_path / top / "box"
+    make_group(box / "inner", names, "max" if names is memory.V2 else 1 << 62, 0, 0)
+    make_group(box, names, 512 * MIB, 300 * MIB, 0, active=300 * MIB)
+    process = memory.ProcessMemory(setting, tmp_path)
+    assert process.max_bytes == (448 * MIB if setting == "auto" else GIB)
+    for anon_mib, spare_mib in ((100, 340), (450, -10)):
+        (box / "memory.stat").write_text(stat.format(anon=anon_mib * MIB, shared=8 * MIB, files=50 * MIB))
+        assert process.container_spare_bytes() == spare_mib * MIB

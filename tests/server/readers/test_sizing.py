@@ -86,7 +86,9 @@ def page():
 def test_process_borrows_and_returns_unused_memory(page):
     taken = [100, 100, 100]
     processes = [
-        SharedMemoryBudget(SimpleNamespace(used_bytes=lambda slot=slot: taken[slot]), page, slot, 3, 1200)
+        SharedMemoryBudget(
+            SimpleNamespace(used_bytes=lambda slot=slot: taken[slot], container_spare_bytes=int), page, slot, 3, 1200
+        )
         for slot in range(3)
     ]
     assert processes[0].max_bytes == 1200  # the others have not started
