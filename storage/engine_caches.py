@@ -8,11 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
-from rocksdict import Cache
-
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.index_lookups import IndexLookupCache, Scan
-from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.rocks_options import RocksSettings, new_block_cache
 from rewinddb.storage.row_cache import RowCache
 
 STEP_BYTES: Final = 64 << 20  # block cache bytes freed per step, which takes 5 ms
@@ -34,7 +32,7 @@ class EngineCaches:
     ) -> None:
         self._block_bytes = settings.block_cache_bytes
         self.version = 0
-        self.blocks = Cache(self._block_bytes)
+        self.blocks = new_block_cache(self._block_bytes)
         self._buffer = CacheBuffer(settings.buffer_bytes)
         self.rows = RowCache(read, read_many, settings.recent_bytes, self._buffer if settings.buffers_rows else None)
         self.lookups = IndexLookupCache(scan, self._buffer)

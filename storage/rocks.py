@@ -230,13 +230,16 @@ def _columns(rows: list[KeyValue], skip: int) -> tuple[list[bytes], list[bytes]]
 
 
 class RocksReader:
-    """The read operations of a database. Used directly, it opens a checkpoint read-only (in about 6 ms)."""
+    """The read operations of a database. Used directly, it opens a checkpoint read-only (in about 6 ms).
+
+    Readers with the same `cache` share the blocks of the files that their directories have in common.
+    """
 
     readahead_bytes = 0  # raise for long scans of uncached files
     _get: Callable[[bytes], bytes | None]
 
-    def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS) -> None:
-        self._adopt(_open(directory, settings, AccessType.read_only()), directory)
+    def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, cache: Cache | None = None) -> None:
+        self._adopt(_open(directory, settings, AccessType.read_only(), cache), directory)
         if stale := self._stale_markers():
             get = self._get
             self._get = lambda key: None if key in stale else get(key)

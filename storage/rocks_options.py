@@ -9,7 +9,7 @@ import resource
 from dataclasses import dataclass
 from typing import Final
 
-from rocksdict import BlockBasedOptions, Cache, DBCompressionType, Options, WriteBufferManager
+from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options, WriteBufferManager
 
 from rewinddb.operating_system.open_files import RESERVED_SHARE, limit, max_engine_files
 
@@ -18,6 +18,9 @@ from rewinddb.operating_system.open_files import RESERVED_SHARE, limit, max_engi
 FORMAT_VERSION: Final = 6
 ZSTD_LEVEL: Final = 1
 BLOCK_BYTES: Final = 16 << 10  # as fast as 4 KB for cached gets, and 60 % of the size with zstd
+PARTITION_BYTES: Final = 16 << 10  # of a filter or block index; a file pins 100 bytes in memory for each
+SHARD_BYTES: Final = 8 << 20  # of the block cache; see `new_block_cache`
+ROCKSDB_SHARD_BYTES: Final = 512 << 10
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
 MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `RocksEngine.renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
@@ -81,6 +84,26 @@ def _new_options() -> Options:
     return options
 
 
+def new_block_cache(size_bytes: int) -> Cache:
+    """A block cache whose shards can hold the unpartitioned filters of files from version 0.8.0 and earlier.
+
+    RocksDB makes up to 64 shards of at least 512 KiB, and reads a block that exceeds its shard again for each lookup.
+    Their number stays when the capacity changes.
+    """
+    cache = Cache(max(1, size_bytes // SHARD_BYTES) * ROCKSDB_SHARD_BYTES)
+    cache.set_capacity(size_bytes)
+    return cache
+
+
+def _block_options(cache: Cache) -> BlockBasedOptions:
+    """Keeps filters and block indexes in the cache. Outside it, each opening would take 1.44 bytes for each key."""
+    blocks = BlockBasedOptions()
+    blocks.set_block_cache(cache)
+    blocks.set_cache_index_and_filter_blocks(True)
+    blocks.set_pin_top_level_index_and_filter(True)
+    return blocks
+
+
 def database_options(settings: RocksSettings, cache: Cache | None = None) -> Options:
     """The RocksDB options, also used for bulk loading. `cache` is an existing block cache to use.
 
@@ -88,15 +111,18 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     tenth more), memtables of 16 or 128 MB (ranges or loads get slower), a first level of 1 GB, compacting eight new
     files at once, a hash index in blocks, the hyper-clock cache.
     """
-    blocks = BlockBasedOptions()
+    cache = cache or new_block_cache(settings.block_cache_bytes)
+    blocks = _block_options(cache)
     blocks.set_format_version(FORMAT_VERSION)
-    cache = cache or Cache(settings.block_cache_bytes)
-    blocks.set_block_cache(cache)
     blocks.set_block_size(BLOCK_BYTES)
     # Rows between two restart points are scanned linearly. Compared with RocksDB's default of 16, an interval of 4
     # makes a 1 KB get 0.3 µs faster and files 0.5% larger.
     blocks.set_block_restart_interval(4)
     blocks.set_bloom_filter(10, block_based=False)
+    blocks.set_index_type(BlockBasedIndexType.two_level_index_search())
+    blocks.set_partition_filters(True)
+    blocks.set_metadata_block_size(PARTITION_BYTES)
+    blocks.set_pin_l0_filter_and_index_blocks_in_cache(settings.is_main)  # each lookup consults all of these files
     options = _new_options()
     # Charge memtables to the block cache, which saves 30 MB with a million rows of 1 KB.
     max_bytes = settings.write_buffer_bytes * settings.memtables
@@ -134,10 +160,8 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
 
 def unfiltered_options(cache: Cache) -> Options:
     """The options of a secondary instance that loads blocks into `cache` without consulting bloom filters."""
-    blocks = BlockBasedOptions()
-    blocks.set_block_cache(cache)
     options = _new_options()
-    options.set_block_based_table_factory(blocks)
+    options.set_block_based_table_factory(_block_options(cache))
     options.set_max_open_files(limit() // UNFILTERED_FILES_SHARE)  # with a limit, files are opened on first use
     options.set_skip_stats_update_on_db_open(True)
     options.set_advise_random_on_open(False)  # lets the kernel read ahead of a scan

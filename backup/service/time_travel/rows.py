@@ -19,11 +19,12 @@ from rewinddb.reql.context.responses import Fibers
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import COUNTS_HIGH, COUNTS_LOW, id_in_key
 from rewinddb.storage.rocks import RocksReader
-from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.rocks_options import RocksSettings, new_block_cache
 from rewinddb.storage.rows import StoreView
 from rewinddb.storage.sindex import LONG_KEYS, Sindex
 
 READ_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20)
+BLOCK_CACHE: Final = new_block_cache(READ_SETTINGS.cache_bytes)  # of all targets together
 
 AddTable = Callable[[int], Deferred[Any]]
 """Takes a table ID, and fires after a `PointInTimeRows.switch` to an engine that has the table."""
@@ -70,7 +71,7 @@ class SharedResult:
 
 def open_storage(folder: Path, catalog: Catalog) -> StoreView:
     """Opens a directory that a worker process has rebuilt. Blocks."""
-    reader = RocksReader(folder, READ_SETTINGS)
+    reader = RocksReader(folder, READ_SETTINGS, BLOCK_CACHE)
     counts = {id_in_key(key): int.from_bytes(value, "big") for key, value in scan(reader, COUNTS_LOW, COUNTS_HIGH)}
     sindexes = {
         index.index_id: Sindex(table.table_id, index.index_id, LONG_KEYS)
