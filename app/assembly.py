@@ -386,7 +386,7 @@ class Assembly:
         self._audit = ConstraintAudit(self.replica, self.fibers, lambda: self.node.core.raft_term)
         for issues in (paused_issues, self._audit.issues, self._feature_gate.issues):
             context.issues.add(issues)
-        self._tick_alerts = start_alerting(context)
+        self._tick_alerts = start_alerting(context, self.features.backups.is_recoverable)
 
     def _resources(self) -> QueryResources:
         reserved = self.replica.transactions.reserved_tables

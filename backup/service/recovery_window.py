@@ -33,6 +33,11 @@ class RecoveryWindow(msgspec.Struct, frozen=True):
     since_ms: int | None
     less: dict[str, int | None] = {}
 
+    def covers(self, name: str, time_ms: int) -> bool:
+        """Whether a table, or a database, can be recovered as it was at a time."""
+        since_ms = self.less.get(name, self.since_ms)
+        return since_ms is not None and since_ms <= time_ms
+
 
 def compute_recovery_window(
     checkpoints_since_ms: int | None, listings: Iterable[VaultListing], tables: Iterable[tuple[str, str]]

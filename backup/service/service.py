@@ -265,6 +265,12 @@ class BackupService:
         summary = self.summary()
         return None if summary is None else summary.reach
 
+    def is_recoverable(self, name: str, time_ms: int) -> bool:
+        """Whether the leader's history has a table or database at a time, or may have it."""
+        vaults = VAULTS.all(self.documents.catalog()).values()
+        is_unknown = any(self.inventory.listing(vault) is None for vault in vaults)
+        return is_unknown or self._log_store.first_index() == 1 or self._local_recovery_window().covers(name, time_ms)
+
     def replication_gaps(self, since_ms: int) -> list[GapReport]:
         return [] if self.replicated is None else self.replicated.gaps(since_ms)
 

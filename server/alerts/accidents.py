@@ -34,6 +34,10 @@ ROUTINE_DAYS: Final = 2
 UNUSUAL_GROWTH: Final = 10
 MAX_REMEMBERED: Final = 1000  # shapes, and reported queries that may still run
 MAX_LISTED: Final = 10
+NO_REPAIR: Final = "No checkpoint or backup reaches back that far, so it cannot be repaired from the history."
+
+IsRecoverable = Callable[[str, int], bool]
+"""Whether the history has a table or database as it was at a time, in milliseconds."""
 
 
 class ShapeHistory(Document, frozen=True, kw_only=True):
@@ -67,12 +71,14 @@ class AccidentReporter:
         queries: DestructiveQueries,
         documents: SystemDocuments,
         propose: Callable[[list[Effect]], Deferred[None]],
+        is_recoverable: IsRecoverable,
         seconds: MonotonicClock,
     ) -> None:
         queries.on_found = self._record
         self._queries = queries
         self._documents = documents
         self._propose = propose
+        self._is_recoverable = is_recoverable
         self._seconds = seconds
         self._burst: Mapping[str, DestructiveQuery] = {}
         self._began_s = self._grew_s = 0.0
@@ -100,7 +106,7 @@ class AccidentReporter:
             FINDINGS.put(catalog, one.key, replace(one, is_reported=one.key in self._reported)) for one in findings
         ]
         maybeDeferred(self._propose, effects).addErrback(
-            lambda failure: log.warning("could not record that %s (%s)", _describe(findings[0], catalog), failure.value)
+            lambda failure: log.warning("could not record that %s (%s)", _summary(findings[0]), failure.value)
         )
 
     def _report(self, catalog: Catalog) -> Iterator[Effect]:
@@ -108,7 +114,7 @@ class AccidentReporter:
         for found in sorted(FINDINGS.all(catalog).values(), key=lambda found: found.time_ms):
             history = shapes.get(found.shape, ShapeHistory())
             if not found.is_reported and not history.is_routine(found):
-                log.warning("destructive query: %s", _describe(found, catalog))
+                log.warning("destructive query: %s", self._describe(found))
                 accidents.append(found)
                 self._reported.append(found.key)
             shapes[found.shape] = history.including(found)
@@ -117,14 +123,28 @@ class AccidentReporter:
         yield from SHAPES.changes(catalog, dict(newest))
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
         if accidents and targets:
-            alert = _alert(accidents, targets, catalog, self._documents.now_ms())
+            alert = _alert(accidents, targets, self._describe, self._documents.now_ms())
             yield ALERTS.put(catalog, alert.id, alert)
 
+    def _describe(self, found: DestructiveQuery) -> str:
+        if not self._is_recoverable(found.name, found.time_ms):
+            advice = NO_REPAIR
+        elif found.action == DROPPED:
+            advice = _undrop_advice(found, self._documents.catalog())
+        else:
+            advice = f"To preview the repair, run `rewinddb undo {found.query} --dry-run`."
+        return f"{_summary(found)}. {advice}"
 
-def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], catalog: Catalog, now_ms: int) -> Alert:
+
+def _alert(
+    accidents: Sequence[DestructiveQuery],
+    targets: Sequence[str],
+    describe: Callable[[DestructiveQuery], str],
+    now_ms: int,
+) -> Alert:
     """Lists the largest ones, newest first, which is the order in which they can be repaired."""
     listed = sorted(accidents, key=lambda found: -found.rows)[:MAX_LISTED]
-    sentences = [f"Destructive query: {_describe(found, catalog)}" for found in reversed(accidents) if found in listed]
+    sentences = [f"Destructive query: {describe(found)}" for found in reversed(accidents) if found in listed]
     if len(accidents) > MAX_LISTED:
         sentences.append(f"The server's log has {len(accidents) - MAX_LISTED} more.")
     return Alert(
@@ -140,18 +160,15 @@ def _alert(accidents: Sequence[DestructiveQuery], targets: Sequence[str], catalo
     )
 
 
-def _describe(found: DestructiveQuery, catalog: Catalog) -> str:
+def _summary(found: DestructiveQuery) -> str:
     user = escape_line(found.user).replace("`", "'")  # only commands are in backticks
     who, when = f"{user} from {found.address}", format_time(found.time_ms)
     total = plural(found.total_rows, "row", grouped=True)
     if found.action == DROPPED:
         kind = "table" if "." in found.name else "database"
-        return f"{who} dropped the {kind} {found.name} with {total} at {when}. {_undrop_advice(found, catalog)}"
+        return f"{who} dropped the {kind} {found.name} with {total} at {when}"
     share = "all" if found.rows == found.total_rows else f"{'' if found.is_final else 'at least '}{found.rows:,} of the"
-    return (
-        f"{who} {found.action} {share} {total} of {found.name} at {when}. "
-        f"To preview the repair, run `rewinddb undo {found.query} --dry-run`."
-    )
+    return f"{who} {found.action} {share} {total} of {found.name} at {when}"
 
 
 def _undrop_advice(found: DestructiveQuery, catalog: Catalog) -> str:

@@ -8,7 +8,7 @@ from functools import partial
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.issue import Issue
 from rewinddb.operating_system.os_calls import monotonic_seconds
-from rewinddb.server.alerts.accidents import AccidentReporter
+from rewinddb.server.alerts.accidents import AccidentReporter, IsRecoverable
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.documents import TARGETS, Alert
 from rewinddb.server.alerts.messages import AlertSource
@@ -24,7 +24,9 @@ from rewinddb.server.monitoring.issues import LEADERLESS
 from rewinddb.server.monitoring.leader_issues import share_leader_issues
 
 
-def start_alerting(context: ServerContext, seconds: MonotonicClock = monotonic_seconds) -> Callable[[], None]:
+def start_alerting(
+    context: ServerContext, is_recoverable: IsRecoverable, seconds: MonotonicClock = monotonic_seconds
+) -> Callable[[], None]:
     """Adds the table `alert_targets` and returns a function to call once per second."""
     cluster, directory, settings = context.cluster, context.directory, context.settings.alerts
     documents = context.documents
@@ -49,7 +51,7 @@ def start_alerting(context: ServerContext, seconds: MonotonicClock = monotonic_s
     local = create_service(local_store, lambda: _leaderless(current_issues(), cluster, local_store.alerts()))
     context.system_tables.add(targets_table(replicated))
     context.issues.add(share_leader_issues(SUBJECT, replicated.issues, cluster, context.shared_status))
-    accidents = AccidentReporter(context.replica.destructive, documents, context.propose, seconds)
+    accidents = AccidentReporter(context.replica.destructive, documents, context.propose, is_recoverable, seconds)
 
     def tick() -> None:
         accidents.tick()

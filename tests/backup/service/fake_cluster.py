@@ -134,7 +134,7 @@ class FakeMember(FakeServer):
             replica=self.data,
             propose=self._propose_late,
         )
-        self.send_alerts = start_alerting(context, self.clock.seconds)  # type: ignore[arg-type]
+        self.send_alerts = start_alerting(context, self.service.is_recoverable, self.clock.seconds)  # type: ignore[arg-type]
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)
