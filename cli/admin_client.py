@@ -9,7 +9,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final
@@ -86,7 +86,7 @@ class AdminClient:
         """Reads a table that computes its rows on demand, such as `history`, where the key is the request."""
         return self.run(system_table(table).get(r.expr(key)).without("id"))
 
-    def search(self, table: str, key: list[Any], *, quiet: bool) -> Any:
+    def search(self, table: str, key: list[Any], *, quiet: bool, title: str = "reading the log") -> Any:
         """Like `lookup`, with a progress bar, for a table that reads the log. Closing the connection cancels that."""
         if quiet or not sys.stderr.isatty():
             return self.lookup(table, key)
@@ -98,7 +98,7 @@ class AdminClient:
                     if (percent := client.lookup(table, ["progress", key])["percent"]) is not None:
                         bar.add(parts=int(percent * PROGRESS_STEPS / 100) - bar.parts)
 
-        with ProgressBar("reading the log", PROGRESS_STEPS, has_rows=False) as bar:
+        with ProgressBar(title, PROGRESS_STEPS, has_rows=False) as bar:
             threading.Thread(target=show_progress, args=(bar,), daemon=True).start()
             try:
                 return self.lookup(table, key)
@@ -143,6 +143,7 @@ class AdminClient:
         *,
         quiet: bool,
         cancellation_hint: Callable[[Row], str] = lambda row: "",
+        announcement: Callable[[Row], Sequence[str]] = lambda row: (),
     ) -> Row:
         """Starts a job, waits for it and returns its row. Raises JobFailed, or ToolFailed if it is cancelled.
 
@@ -150,15 +151,16 @@ class AdminClient:
             title: the label of the progress bar.
             quiet: show no progress bar.
             cancellation_hint: describes what a cancelled job has left behind, given its last row.
+            announcement: returns, for each row that is polled, the lines to print at once.
         """
         job_id = str(uuid4())
         self.insert(table, {**request, "id": job_id})
         try:
-            row = self._wait_for_job(table, job_id, title, quiet)
+            row = self._wait_for_job(table, job_id, title, quiet, announcement)
         except KeyboardInterrupt:
             if (last := self._cancel(table, job_id)) is not None:
                 raise ToolFailed("Cancelled.", cancellation_hint(last) if last else "") from None
-            row = self._wait_for_job(table, job_id, title, quiet)
+            row = self._wait_for_job(table, job_id, title, quiet, announcement)
         if row["state"] != SUCCESSFUL:
             raise JobFailed(row)
         return row
@@ -171,13 +173,17 @@ class AdminClient:
         result = self.run(system_table(table).get(job_id).replace(r.branch(is_active, None, r.row)), "cancel the job")
         return last if result["deleted"] or result["skipped"] else None
 
-    def _wait_for_job(self, table: str, job_id: str, title: str, quiet: bool) -> Row:
+    def _wait_for_job(
+        self, table: str, job_id: str, title: str, quiet: bool, announcement: Callable[[Row], Sequence[str]]
+    ) -> Row:
         phase = None
         with ProgressBar(title, PROGRESS_STEPS, not quiet) as bar:
             while True:
                 row = self.row(table, job_id)
                 if row is None:
                     raise ToolFailed("The job was cancelled.")
+                if lines := announcement(row):
+                    bar.print_above(lines)
                 if row.get("phase") not in (None, phase):
                     phase = row["phase"]
                     bar.start_phase(f"{title}: {phase}", PROGRESS_STEPS)

@@ -152,7 +152,7 @@ def diff(name: str, other: str | None, samples: int | None, exit_code: bool, **f
     output = Output(flags)
     try:
         with output.errors(), client_for_branch(pop_connection_params(flags), name) as client:
-            result = read_branch_diff(client, name, other, samples)
+            result = read_branch_diff(client, name, other, samples, quiet=output.quiet)
     except SystemExit as failure:
         raise SystemExit(EXIT_USAGE if exit_code else failure.code) from None
     output.done(format_branch_diff(result), result, EXIT_FAILED if exit_code and result["has_changes"] else EXIT_OK)

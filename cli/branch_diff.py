@@ -16,8 +16,10 @@ INDENT: Final = " " * 4
 FIELD_CHANGES: Final = ("added", "removed", "changed")
 
 
-def read_branch_diff(client: AdminClient, name: str, other: str | None = None, samples: int | None = None) -> Row:
-    result: Row = client.lookup("branch_diffs", [name, other, {"samples": samples}])
+def read_branch_diff(
+    client: AdminClient, name: str, other: str | None = None, samples: int | None = None, *, quiet: bool
+) -> Row:
+    result: Row = client.search("branch_diffs", [name, other, {"samples": samples}], quiet=quiet, title="comparing")
     return result
 
 

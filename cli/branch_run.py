@@ -82,7 +82,7 @@ def run_in_branch(
             _keep(client, branch, output)
         if options.shows_diff:
             with _raise_or_warn(code == 0, output):
-                changes = read_branch_diff(client, branch["name"])
+                changes = read_branch_diff(client, branch["name"], quiet=output.quiet)
         if options.requires_use or not options.allows_unused:
             with _raise_or_warn(options.requires_use and code == 0, output):
                 _check_used(client, branch["name"])

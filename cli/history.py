@@ -148,7 +148,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
-                result = client.search("differences", [start, end, list(names)], quiet=output.quiet)
+                result = client.search("differences", [start, end, list(names)], quiet=output.quiet, title="comparing")
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]

@@ -16,7 +16,10 @@ from rewinddb.cli.click_classes import SERVER, VAULT, SectionOption
 from rewinddb.cli.options import PASSWORD_FILE_VARIABLE
 
 _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
-_ON_SERVER: Final = r"backup|query(?= ')|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
+_ON_SERVER: Final = (
+    r"backup|query(?= ')|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
+    r"|restore(?= --to index:\d+ -i)"
+)
 _SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|{_ON_SERVER})( [^`]*)?`")
 _RESCUE_DESTINATION: Final = re.compile(r"(?<= --into )'?rethinkdb://admin@[^`\s]+(?=`)")
 

@@ -15,7 +15,7 @@ from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_no
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand, SectionOption
 from rewinddb.cli.options import client_options, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, Output, parse_key, terminal_width
-from rewinddb.cli.undo_report import format_undo
+from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.operating_system.publishing import publish_file
@@ -79,7 +79,14 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             "keep_conflicts": None if file is None else True,
         }
     )
-    output = Output(flags)
+    output, announced = Output(flags), list[Row]()
+
+    def announcement(row: Row) -> list[str]:
+        if "equivalent_restore" not in row or announced or output.quiet or output.as_json:
+            return []
+        announced.append(row["equivalent_restore"])
+        return format_equivalent_restore(announced[0])
+
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         if not queries and request.keys().isdisjoint(("user", "address")) and not (flags["tables"] and flags["since"]):
             raise BadSetting(
@@ -87,10 +94,21 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 "`rewinddb writes` lists the queries.",
             )
         with nullcontext() if file is None else _replacing(file) as handle:
-            row = client.run_job("undos", request, "undo", quiet=output.quiet, cancellation_hint=cancellation_hint)
+            row = client.run_job(
+                "undos",
+                request,
+                "undo",
+                quiet=output.quiet,
+                cancellation_hint=cancellation_hint,
+                announcement=announcement,
+            )
             exported = None if handle is None else _export_conflicts(client, request, row, handle)
         for warning in row.get("warnings", ()):
             output.warn(warning)
+        if announced and "equivalent_restore" not in row:
+            output.warn(
+                f"{announced[0]['table']} was written during the preview. The restore would discard those writes."
+            )
         lines = list(format_undo(row, terminal_width()))
         if exported is not None:
             lines += ["", f"{plural(exported, 'conflict', grouped=True)} written to {file}."]

@@ -90,6 +90,16 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
 
 
+def format_equivalent_restore(restore: Row) -> list[str]:
+    """Describes the field `equivalent_restore`, which is known long before a large preview ends."""
+    return [
+        f"This undo covers most of {restore['table']}, and nobody has written to the table since.",
+        "A restore gives the same rows in a fraction of the time, but discards any write from now on:",
+        f"    {same_server('restore', '--to', restore['to'], '-i', restore['table'], '--replace')}",
+        "",
+    ]
+
+
 def _format_omissions(row: Row) -> Iterator[str]:
     """Yields a line for each kind of row or write that is not reverted. Servers before 0.7 do not report these."""
     if blocked := row.get("blocked"):

@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
+from collections.abc import Iterable
 from types import TracebackType
 from typing import TYPE_CHECKING
 
@@ -61,6 +62,15 @@ class ProgressBar:
         if self._progress is not None:
             self._draw()
             self._progress.stop()
+
+    def print_above(self, lines: Iterable[str]) -> None:
+        """Prints to standard output, which may be the terminal that shows the bar."""
+        if self._progress is not None:
+            self._progress.stop()
+        sys.stdout.writelines(f"{escape_line(line)}\n" for line in lines)
+        sys.stdout.flush()
+        if self._progress is not None:
+            self._progress.start()
 
     def add(self, rows: int = 0, parts: int = 0) -> None:
         """Adds to the counters and redraws at most every _REFRESH_S."""

@@ -33,6 +33,19 @@ class KeyDigests(Document, frozen=True, kw_only=True):
         return keyed_digest(self.secret, key) in self.digests
 
 
+class ErasedTable(Document, frozen=True, kw_only=True):
+    """What finds the writes to the erased rows of one table in the log.
+
+    Attributes:
+        key_hashes: the keys, hashed as in the log's key filters.
+        is_cleared: the table existed, so it had none of these rows after the erasure's entry.
+    """
+
+    table_id: int
+    key_hashes: tuple[int, ...]
+    is_cleared: bool
+
+
 class Erasure(Document, frozen=True, kw_only=True):
     """One item of the list.
 
@@ -44,6 +57,7 @@ class Erasure(Document, frozen=True, kw_only=True):
         primary_key: that of the named table. Empty if an earlier release erased.
         spared: (ID, UUID) of the related tables that it leaves alone, and that a branch must leave alone too.
         keeps_copies: whether it leaves alone the copies that were made in a branch.
+        hashed: has the `tables` for which the keys were known. Releases up to 0.8.0 record none.
     """
 
     id: str
@@ -56,6 +70,10 @@ class Erasure(Document, frozen=True, kw_only=True):
     primary_key: str = ""
     spared: tuple[tuple[int, str], ...] = ()
     keeps_copies: bool = False
+    hashed: tuple[ErasedTable, ...] = ()
+
+    def hashed_in(self, table_id: int) -> ErasedTable | None:
+        return next((table for table in self.hashed if table.table_id == table_id), None)
 
 
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted
@@ -82,6 +100,10 @@ class ErasureList:
     def affects(self, table_id: int, log_index: int) -> bool:
         """Whether any row that a table had at `log_index` may be hidden."""
         return log_index < self._last_indexes.get(table_id, 0)
+
+    def after(self, table_id: int, log_index: int) -> list[Erasure]:
+        """Returns the erasures that may hide rows which a table had at `log_index`, oldest first."""
+        return [one for one in self.erasures if log_index < one.log_index and table_id in dict(one.tables)]
 
     def hides(self, table_id: int, key: bytes, log_index: int) -> bool:
         """Whether the version that a row had at `log_index` is hidden."""

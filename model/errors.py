@@ -173,6 +173,10 @@ class NoSpace(DiskFull):
     """The storage engine is out of disk space. The write can be retried later."""
 
 
+class NoScratchSpace(DiskFull):
+    """A job's scratch files would take disk space that the server needs."""
+
+
 class SyncFailed(RewindError):
     """fsync failed: what is on disk is unknown, so the process must stop and recover from the log."""
 

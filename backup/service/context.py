@@ -12,6 +12,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.model.succession import Succession, succession_of
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.jobs.scratch import SCRATCH_DIR
 from rewinddb.server.jobs.sleeper import Sleeper
 
 
@@ -44,4 +45,4 @@ class BackupContext:
     @property
     def work_dir(self) -> Path:
         """Holds scratch files and is emptied at startup. It is on the data's disk, so checkpoints can be hard links."""
-        return self.data_dir / "backup"
+        return self.data_dir / SCRATCH_DIR

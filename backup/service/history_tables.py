@@ -9,7 +9,7 @@
     vault_contents   get(name)                                       what a vault holds now
 
 A worker process computes each row from its key, so these tables support `get` but are empty when scanned.
-Meanwhile, `get(["progress", key])` on one of the first four returns the `percent` of the log that it has read.
+Meanwhile, `get(["progress", key])` on one of the first four returns the `percent` that is done.
 
 Only `writes` is open to all users. They see the writes to the tables that they may read, and `admin` also sees catalog
 changes. It shows no row values, not even keys.
@@ -124,9 +124,8 @@ def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable
     percents: dict[tuple[str, str], float] = {}
 
     def row(env: Env, key: Any) -> object:
-        match key:
-            case ["progress", list(running)]:
-                return {"percent": percents.get((env.user, repr(running)))}
+        if (running := running_key(key)) is not None:
+            return {"percent": percents.get((env.user, repr(running)))}
         request = env.user, repr(key)
         try:
             return compute(env, key, lambda progress: percents.update({request: progress.percent or 0}))
@@ -134,6 +133,14 @@ def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable
             percents.pop(request, None)
 
     return row
+
+
+def running_key(key: Any) -> list[Any] | None:
+    """Returns the key of the request whose progress `key` asks for, if it does."""
+    match key:
+        case ["progress", list(running)]:
+            return running
+    return None
 
 
 def _can_undo_shapes(env: Env) -> bool:

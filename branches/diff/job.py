@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import groupby, islice
 from operator import itemgetter
 from pathlib import Path
+from typing import Final
 
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.diff import KEYS_PER_REPORT
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows
@@ -20,10 +23,13 @@ from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import payload_row_changes
+from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
+
+PHASES: Final = {"log": 15, "rows": 85}
 
 
 class _State:
@@ -55,35 +61,68 @@ def diff_branches(request: DiffBranches, pipe: SimplePipe) -> Differences:
     comparer = RowComparer(request.samples, request.shows_values)
     tables: list[TableChanges] = []
     logged: dict[int, tuple[TableChanges, TableRows, TableRows]] = {}  # tables that differ only by `request.writes`
+    scanned: list[tuple[TableChanges, TableRows, TableRows]] = []
     for before, after in pair_tables(old.catalog, new.catalog):
         changes = schema_changes(old.catalog, new.catalog, (before, after), request.shows_values)
         was, now = old.rows_of(before), new.rows_of(after)
         changes.rows_after = now.count
         tables.append(changes)
-        keys = (key for key, _ in groupby(merge(was.all_keys(), now.all_keys())))
         if before is None or after is None:
-            comparer.compare(changes, was, now, islice(keys, comparer.samples))
+            comparer.compare(changes, was, now, islice(_all_keys(was, now), comparer.samples))
             changes.inserted = now.count
             changes.deleted = 0 if was.table is None else count_visible(was.rows, was.table)
         elif request.writes is None or (before.table_id, before.uuid) != (after.table_id, after.uuid):
-            comparer.compare(changes, was, now, keys)
+            scanned.append((changes, was, now))
         else:
             logged[after.table_id] = changes, was, now
-    for table_id, rows in groupby(_written_keys(request.writes or (), logged, request.scratch), itemgetter(0)):
-        comparer.compare(*logged[table_id], (key for _, key, _ in rows))
+    sorter = _sort_written_keys(request.writes or (), logged, request.scratch, pipe.step)
+    progress = _RowProgress(pipe.step, sorter, sum(max(was.count, now.count) for _, was, now in scanned))
+    for changes, was, now in scanned:
+        comparer.compare(changes, was, now, progress.of_scan(_all_keys(was, now)))
+    for table_id, rows in groupby(sorter.rows(progress.report), itemgetter(0)):
+        comparer.compare(*logged[table_id], progress.of_writes(key for _, key, _ in rows))
     for changes in tables:  # the stored count includes rows that were erased since
         changes.rows_before = changes.rows_after - changes.inserted + changes.deleted
     changed = sorted((table for table in tables if table.has_changes), key=lambda one: one.after or one.before or "")
     return Differences(databases=database_changes(old.catalog, new.catalog), tables=changed)
 
 
-def _written_keys(
-    writes: Iterable[LogRange], table_ids: Collection[int], scratch: Path
-) -> Iterator[tuple[int, bytes, object]]:
-    """Yields each written key once, sorted by table and key."""
-    sorter = KeySorter(scratch)
+def _all_keys(was: TableRows, now: TableRows) -> Iterator[bytes]:
+    return (key for key, _ in groupby(merge(was.all_keys(), now.all_keys())))
+
+
+def _sort_written_keys(
+    writes: Sequence[LogRange], table_ids: Collection[int], scratch: Path, progress: Progress
+) -> KeySorter:
+    sorter, phases = KeySorter(scratch), PhasedProgress(progress, PHASES)
+    done, total = 0, sum(part.last_index - part.after_index for part in writes)
     for part in writes:
         for _, _, _, payload in local_history(part.log).log.read(part.after_index + 1, part.last_index):
             for table_id, key, _ in payload_row_changes(payload, table_ids):
                 sorter.add((table_id, key, 0, None, table_id, False))
-    return sorter.rows()
+            phases("log", done := done + 1, total)
+    return sorter
+
+
+class _RowProgress:
+    """Reports how many keys have been compared, of the `scanned_rows` and of those in `sorter`."""
+
+    def __init__(self, progress: Progress, sorter: KeySorter, scanned_rows: int) -> None:
+        self._phases = PhasedProgress(progress, PHASES if sorter.count else {"rows": 1})
+        self._sorter = sorter
+        self._total = scanned_rows + sorter.count
+        self._scanned = 0
+
+    def report(self) -> None:
+        self._phases("rows", self._scanned + self._sorter.taken, self._total)
+
+    def of_scan(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        for key in self.of_writes(keys):
+            self._scanned += 1
+            yield key
+
+    def of_writes(self, keys: Iterable[bytes]) -> Iterator[bytes]:
+        for number, key in enumerate(keys):
+            if not number % KEYS_PER_REPORT:
+                self.report()
+            yield key

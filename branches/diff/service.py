@@ -3,6 +3,7 @@
     get(name)                          what the branch has changed since its creation
     get([name, other])                 how the branch `other` differs from `name`
     get([name, other, {samples: 10}])  with more sample rows; `other` may be null
+    get(["progress", key])             the `percent` that a running request with a list as its key has done
 
 Only `admin` may read it, as with `branches`. In a cluster, the member that has the first branch computes the row.
 
@@ -19,7 +20,7 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo
-from rewinddb.backup.service.history_tables import computed_table
+from rewinddb.backup.service.history_tables import OnProgress, computed_table, running_key, with_progress
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.diff.report import BranchDiff, DiffBranches, LogRange, Side
@@ -47,15 +48,18 @@ def branch_diffs_table(branches: BranchService, history: HistoryReader, context:
     def own_row(name: str) -> Row | None:
         return {} if any(branch.record.name == name for branch in branches) else None
 
-    def compute(env: Env, key: Any) -> BranchDiff | Row | None:
-        name, other, samples = parse_key(key)
+    @with_progress
+    def compute_here(env: Env, key: Any, on_progress: OnProgress) -> object:
+        work = _Comparison(branches, history, context.launcher, on_progress).run(*parse_key(key))
+        return env.fibers.wait(Deferred.fromCoroutine(work))
+
+    def compute(env: Env, key: Any) -> object:
+        name, _, _ = parse_key(running_key(key) or key)
         if (cluster := context.system_tables.cluster_of(env)) is not None:
             owner = cluster.find(BRANCHES, name, lambda: own_row(name)).owner
             if owner is not None and not cluster.is_own(owner):
                 return cluster.row(owner, BRANCH_DIFFS, key, "name")
-        work = _Comparison(branches, history, context.launcher).run(name, other, samples)
-        result: BranchDiff = env.fibers.wait(Deferred.fromCoroutine(work))
-        return result
+        return compute_here(env, key)
 
     return computed_table(BRANCH_DIFFS, compute)
 
@@ -76,7 +80,10 @@ def parse_key(key: Any) -> tuple[str, str | None, int]:
 class _Comparison:
     """One diff. Its methods raise RewindError."""
 
-    def __init__(self, branches: BranchService, history: HistoryReader, launcher: WorkerLauncher) -> None:
+    def __init__(
+        self, branches: BranchService, history: HistoryReader, launcher: WorkerLauncher, on_progress: OnProgress
+    ) -> None:
+        self._on_progress = on_progress
         self._branches = branches
         self._history = history
         self._launcher = launcher
@@ -168,7 +175,7 @@ class _Comparison:
         return log
 
     async def _compare(self, request: DiffBranches, first: Side, second: Side) -> BranchDiff:
-        worker = self._launcher.start(request)
+        worker = self._launcher.start(request, on_progress=self._on_progress)
         try:
             found = await worker.done
         finally:

@@ -54,10 +54,13 @@ def margin_bytes(disk_bytes: int) -> int:
     return int(reserved_bytes(disk_bytes) * RESUME_FACTOR)
 
 
-def spare_bytes(directory: Path) -> int:
-    """The space that maintenance may use on the disk of `directory` without causing a shortage. Raises OSError."""
+def spare_bytes(directory: Path, freed_bytes: int = 0) -> int:
+    """The space that maintenance may use on the disk of `directory` without causing a shortage. Raises OSError.
+
+    `freed_bytes` are about to be deleted there.
+    """
     free_bytes, disk_bytes = disk_usage(directory)
-    return max(0, free_bytes - margin_bytes(disk_bytes)) if disk_bytes else sys.maxsize
+    return max(0, free_bytes + freed_bytes - margin_bytes(disk_bytes)) if disk_bytes else sys.maxsize
 
 
 def memtable_bytes(directory: Path) -> int:

@@ -42,6 +42,11 @@ class WorkerRequest(msgspec.Struct, Generic[ResultT, EventT, CommandT], tag_fiel
         """The URL scheme of the job's remote store, if any. The fork server imports its client for all later jobs."""
         return ""
 
+    def scratch_folder(self) -> Path | None:
+        """The directory in which only this job writes scratch files, if any. See `scratch.ScratchGuard`."""
+        folder: Path | None = getattr(self, "scratch", None)
+        return folder
+
 
 AnyRequest = WorkerRequest[Any, Any, Any]
 

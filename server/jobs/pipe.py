@@ -12,6 +12,7 @@ from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.jobs.messages import AnyRequest, Progress, from_wire, message_types
 
 PROGRESS_INTERVAL_S: Final = 0.25
+CHECK_INTERVAL_S: Final = 0.02
 
 EventT = TypeVar("EventT", contravariant=True)
 CommandT = TypeVar("CommandT", covariant=True)
@@ -25,6 +26,7 @@ class WorkerPipe(Generic[EventT, CommandT]):
         commands: receives the server's commands as JSON values.
         command_type: the type to which they are converted.
         seconds: a monotonic clock.
+        check: is called with each `step`, at most once per CHECK_INTERVAL_S, and may raise to stop the job.
     """
 
     def __init__(
@@ -33,7 +35,10 @@ class WorkerPipe(Generic[EventT, CommandT]):
         commands: SimpleQueue[Any],
         command_type: Any,
         seconds: MonotonicClock = monotonic_seconds,
+        check: Callable[[int, int], None] | None = None,
     ) -> None:
+        self._check = check
+        self._checked_s = float("-inf")
         self._send = send
         self._commands = commands
         self._command_type = command_type
@@ -50,6 +55,9 @@ class WorkerPipe(Generic[EventT, CommandT]):
 
     def step(self, what: str, done: int, total: int) -> None:
         """Like `progress`, as a percentage of the phase `what` ("rows", "log", ...)."""
+        if self._check is not None and (now_s := self._seconds()) - self._checked_s >= CHECK_INTERVAL_S:
+            self._checked_s = now_s
+            self._check(done, total)
         if self._is_report_due():
             self._send(Progress(what, 0, 0, phase=what, percent=round(100 * done / max(total, 1), 1)))
 
@@ -97,7 +105,12 @@ def request_type_of(handler: Handler) -> type[AnyRequest]:
 def run_handler(handler: Handler, request: Any, send: Callable[[object], None], commands: SimpleQueue[Any]) -> Any:
     """Calls a handler with a request that was received as JSON values, and returns its result."""
     request_type = request_type_of(handler)
-    return handler(from_wire(request, request_type), WorkerPipe(send, commands, message_types(request_type).command))
+    decoded, check = from_wire(request, request_type), None
+    if (folder := decoded.scratch_folder()) is not None:
+        from rewinddb.server.jobs.scratch import ScratchGuard  # its imports would slow down the smallest jobs
+
+        check = ScratchGuard(folder).check
+    return handler(decoded, WorkerPipe(send, commands, message_types(request_type).command, check=check))
 
 
 class ReportingPipe(NullPipe):

@@ -32,8 +32,9 @@ from rewinddb.backup.vaults.format.vault import NotInVault, ObjectArchived, Vaul
 from rewinddb.backup.vaults.format.vault_contents import VaultContents, list_contents, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.restorable import NotRestorable
-from rewinddb.model.errors import Corrupt, UnfitArchive
+from rewinddb.model.errors import Corrupt, NoScratchSpace, UnfitArchive
 from rewinddb.model.formatting import plural
+from rewinddb.server.jobs.scratch import ScratchGuard
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 SMALL_CHANGE_ROWS: Final = 1000  # up to this many changed rows, a table is incremental however few rows it has
@@ -75,9 +76,11 @@ def _find_changes(
         options.log_dir, first, last, tuple(terms), 0, erasures=(), checkpoints_folder=options.checkpoints_dir
     )
     limit, heartbeat = RateLimit(request.max_bytes_per_s), partial(progress, "log", 0, 0)
+    guard = ScratchGuard(scratch)
 
     def on_read(size: int) -> None:
         heartbeat()
+        guard.check(0, 0)
         limit.wait(size, heartbeat)
 
     try:
@@ -90,7 +93,7 @@ def _find_changes(
         changed = {table_id: sum(map(len, keys.ranges())) for table_id, keys in written.items()}
     except UnknownKey as error:
         raise NeedsFullBackup("the previous backup or the log after it is encrypted with another key") from error
-    except (UnfitArchive, NotInVault, ObjectArchived, LogSegmentReleased, Corrupt, OSError) as error:
+    except (UnfitArchive, NotInVault, ObjectArchived, LogSegmentReleased, Corrupt, NoScratchSpace, OSError) as error:
         raise NeedsFullBackup(f"the changes since the previous backup could not be read: {error}") from error
     tables = _incremental_tables(image, parent, tables, changed)
     rows = ((one, key) for one in sorted(tables) for keys in written[one].ranges() for key in sorted(keys))

@@ -12,7 +12,6 @@ object, and otherwise a note. An unreachable vault raises an error.
 from __future__ import annotations
 
 import hashlib
-import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -71,8 +70,9 @@ from rewinddb.backup.vaults.planning.successors import has_predecessor
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError, SyncFailed, UnfitArchive
-from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.formatting import plural
 from rewinddb.model.packed_rows import encode_rows
+from rewinddb.server.jobs.scratch import require_room, suggesting_cheaper_way
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 
@@ -83,7 +83,6 @@ DEPTHS: Final = (MANIFEST, FILES, ROWS)
 READ_THREADS: Final = 3
 MAX_PROBLEMS: Final = 1000
 REBUILT: Final = "a restore rebuilds the affected indexes, which takes longer"
-SPARE_BYTES: Final = 256 << 20
 
 
 @dataclass(slots=True)
@@ -482,12 +481,6 @@ def _compare_table(found: CheckpointReader, table: TableImage) -> tuple[int, boo
 
 
 def check_free_space(directory: Path, row_bytes: int) -> None:
-    """Raises DiskFull unless `row_bytes` of rows can be rebuilt in `directory` with space to spare."""
-    existing = next(parent for parent in (directory, *directory.parents) if parent.exists())
-    free = shutil.disk_usage(existing).free
-    needed = row_bytes + row_bytes // 4 + SPARE_BYTES
-    if free < needed:
-        raise DiskFull(
-            f"{existing} has {format_size(free)} free; rebuilding a backup there needs about {format_size(needed)}.",
-            "Free some space, or verify on another machine with `rewinddb verify --vault URL`.",
-        )
+    """Raises NoScratchSpace unless `row_bytes` of rows can be rebuilt in `directory`."""
+    with suggesting_cheaper_way("`rewinddb verify --vault URL` can run on another machine."):
+        require_room(directory, "Rebuilding a backup", row_bytes + row_bytes // 4)

@@ -7,8 +7,9 @@ memory is bounded whatever changed. The rows of a page are read in a second pass
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from hashlib import blake2b
 from itertools import groupby, islice
 from operator import itemgetter
@@ -18,6 +19,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, Struct, UnsetType
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
@@ -27,6 +29,8 @@ from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, scan_ahead_for_gaps
+from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.log import Entries, TransformedLog
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.row_filter import rows_of
@@ -40,11 +44,14 @@ from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.selection import TableName
 
 BATCH_KEYS: Final = 20_000  # looked up in the base backup at a time
 SORT_BYTES: Final = 16 << 20
 DIGEST_BYTES: Final = 16
+KEYS_PER_REPORT: Final = 1000
+REPORTED_BYTES: Final = 64 << 10  # of log between two reports; each part that is skipped is reported too
 OLD, NEW = range(2)  # the sides of a `_Pair`
 
 INSERTED: Final = "inserted"
@@ -214,6 +221,7 @@ def compare(
     names: Collection[TableName] = (),
     page: DiffPage = ALL_KEYS,
     scratch: Path | None = None,
+    progress: Progress = lambda phase, done, total: None,
 ) -> DiffResult:
     """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
@@ -223,7 +231,9 @@ def compare(
     contents, early = history.contents, history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
     source = history.source(late)
-    before, after = scan_to_target(replace(source, plan=early)), scan_to_target(source)
+    phases = PhasedProgress(progress, {"first": 3, "second": 3, "writes": 30, "rows": 64})
+    before = scan_to_target(_reporting(replace(source, plan=early), partial(phases, "first")))
+    after = scan_to_target(_reporting(source, partial(phases, "second")))
     start, end = before.state, after.state
     if end.log_index < start.log_index:
         raise BadSetting("The second recovery target is before the first.")
@@ -231,7 +241,7 @@ def compare(
     written = {table_id for table_id, log_index in after.last_written.items() if log_index > start.log_index}
     with TemporaryDirectory(prefix="diff-", dir=scratch) as folder, rejecting_malformed_effects():
         changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
-        comparison = _Comparison(source, start.log_index, changed, Path(folder))
+        comparison = _Comparison(source, start.log_index, changed, Path(folder), phases)
         older = comparison.count_changes(page, written)
         if page.rows:
             comparison.add_rows()
@@ -240,6 +250,21 @@ def compare(
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
     times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
     return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times))
+
+
+def _reporting(source: RestoreSource, report: Callable[[int, int], None]) -> RestoreSource:
+    """Returns a source that reports how many of its plan's entries have been read."""
+    base, total = source.plan.image.log_index, source.plan.last_index - source.plan.image.log_index
+
+    def counted(entries: Entries) -> Iterator[LogEntry]:
+        unreported = 0
+        for entry in entries:
+            if (unreported := unreported + len(entry.payload)) >= REPORTED_BYTES or not entry.payload:
+                unreported = 0
+                report(entry.log_index - base, total)
+            yield entry
+
+    return replace(source, log=TransformedLog(source.log, counted))
 
 
 def _pair_tables(before: TargetScan, after: TargetScan, names: Collection[TableName]) -> list[_Pair]:
@@ -267,7 +292,10 @@ def _digest(row: bytes) -> bytes:
 class _Comparison:
     """Fills in the diffs of `pairs`. `source` leads to the second target, past the first at `first_index`."""
 
-    def __init__(self, source: RestoreSource, first_index: int, pairs: Sequence[_Pair], folder: Path) -> None:
+    def __init__(
+        self, source: RestoreSource, first_index: int, pairs: Sequence[_Pair], folder: Path, progress: Progress
+    ) -> None:
+        self._progress = progress
         self._source = source
         self._first_index = first_index
         self._pairs = pairs
@@ -279,6 +307,15 @@ class _Comparison:
         """Returns the number of tables that changed, but predate the log. `written` has those whose rows did."""
         sorter = KeySorter(self._folder, SORT_BYTES)
         older = self._sort_writes(sorter, written)
+        restored = [
+            self._images.get(one) for pair in self._pairs if pair.new and pair.old != pair.new for one in pair[:2]
+        ]
+        listed, logged_count = sum(image.rows for image in restored if image), sorter.count
+
+        def report() -> None:
+            """Listing a key takes about a quarter of the time of comparing its row."""
+            self._progress("rows", sorter.count - logged_count + 4 * sorter.taken, listed + 4 * (listed + logged_count))
+
         for at, (old, new, diff) in enumerate(self._pairs):
             if not new:
                 diff.deleted = count_visible(self._source.rows, self._images[old]) if old in self._images else 0
@@ -286,17 +323,21 @@ class _Comparison:
                 for image in filter(None, map(self._images.get, (old, new))):
                     for key in self._source.rows.keys(image):
                         sorter.add((at, key, -image.table_id, None, 0, True))
-        for at, rows in groupby(sorter.rows(), itemgetter(0)):
+                        if not sorter.count % KEYS_PER_REPORT:
+                            report()
+        for at, rows in groupby(sorter.rows(report), itemgetter(0)):
             pair = self._pairs[at]
             logged = ((key, found) for _, key, writes in rows if (found := _last_writes(pair, writes)) is not None)
             while batch := dict(islice(logged, BATCH_KEYS)):
+                report()
                 self._count_batch(pair, batch, page)
         return older
 
     def _sort_writes(self, sorter: KeySorter, written: Collection[int]) -> int:
         """Sorts the writes to the tables, with those after the first target marked. Returns as `count_changes`."""
         plan, pair_of = self._source.plan, self._pair_of
-        walk = LogWalk(plan.image, self._source.entries(rows_of(pair_of)), expand_rows=False)
+        entries = _reporting(self._source, partial(self._progress, "writes")).entries(rows_of(pair_of))
+        walk = LogWalk(plan.image, entries, expand_rows=False)
         known, altered = set(walk.catalog.tables), set(written)
         position = 0
         for entry in walk:

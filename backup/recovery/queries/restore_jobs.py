@@ -59,8 +59,13 @@ from rewinddb.model.origin import WINDOW_ENTRIES, Origin
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
+from rewinddb.server.jobs.scratch import suggesting_cheaper_way
 
 HEARTBEAT_S: Final = 5.0
+SMALLER_DIFF: Final = "A diff of fewer tables or of a shorter period needs less, and `rewinddb writes` needs none."
+SMALLER_RESTORE: Final = (
+    "A restore of single rows with `--key` needs none, and one with `--data-dir` can use another disk."
+)
 
 
 class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
@@ -141,7 +146,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
     planned = request.source.plan(request.to, request.names, request.image, request.history)
     source = planned.source
     source = replace(source, log=TransformedLog(source.log, partial(_with_heartbeats, pipe)))
-    with suggesting_workarounds(planned):
+    with suggesting_workarounds(planned), suggesting_cheaper_way(SMALLER_RESTORE):
         scan = scan_to_target(source)
         with _explaining_unknown_tables(planned.plan.image):
             tables = select_tables(scan, [parse_name(name) for name in request.names])
@@ -341,9 +346,9 @@ class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=T
 def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
     source = request.source
     targets = [parse_recovery_target(text, source.now_ms) for text in (request.first, request.second)]
-    history = replace(source.open_for_plans(), progress=pipe.step)
+    history = source.open_for_plans()
     with reporting_damaged_images(), reporting_damaged_manifests(history):
         first, second = (resolve_stop(history.contents, target, history.log) for target in targets)
-        with _explaining_unknown_tables(history.plan(first).image):
+        with _explaining_unknown_tables(history.plan(first).image), suggesting_cheaper_way(SMALLER_DIFF):
             names = [parse_name(name) for name in request.names]
-            return compare(history, first, second, names, request.page, source.make_scratch()).report()
+            return compare(history, first, second, names, request.page, source.make_scratch(), pipe.step).report()

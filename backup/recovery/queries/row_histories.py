@@ -12,14 +12,17 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import chain, groupby
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.sole_writes import find_sole_writes
 from rewinddb.backup.recovery.queries.table_replacements import TableFamily
 from rewinddb.backup.recovery.queries.undo_targets import (
     NotInLog,
@@ -51,6 +54,7 @@ CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
 BATCH_ROWS: Final = 20_000  # rows whose earlier versions are looked up in one batch
 BATCH_BYTES: Final = 16 << 20
+LARGE_ENTRY_BYTES: Final = 16 << 10
 UNDOS: Final = "undos"
 REVERTED: Final = "reverted"
 
@@ -94,10 +98,14 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     targets.read(spans, last_index, pipe.step)
     is_whole = bool(history.vaults) or (history.log.ranges.after(0) or 0) <= request.archived_index
     targets.read_surroundings(history.log, last_index, pipe.step, is_whole=is_whole)
-    pipe.send(targets.summary(last_index))
+    found = targets.summary(last_index)
     if not targets.positions:
+        pipe.send(found)
         return
     spans = _spans_from_first_target(spans, targets)
+    with rejecting_malformed_effects():
+        sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
+    pipe.send(replace(found, sole=sole or msgspec.UNSET))
     families = targets.replacements.families(targets.tables, request.successors)
     sorter = KeySorter(request.scratch)
     _sort_writes(spans, targets, families, sorter, pipe.step)
@@ -178,7 +186,9 @@ def _sort_writes(
     for span in spans:
         with rejecting_malformed_effects():
             for log_index, _, _, payload in span.entries(only):
-                if log_index % PROGRESS_EVERY == 0 or not payload:  # each part that is skipped ends without one
+                if (
+                    log_index % PROGRESS_EVERY == 0 or not 0 < len(payload) < LARGE_ENTRY_BYTES
+                ):  # skipped parts end empty
                     progress("rows", log_index - first, last - first)
                 if not has_key(payload) and not is_packed(payload):
                     continue

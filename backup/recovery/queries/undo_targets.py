@@ -149,6 +149,20 @@ class UndoneQuery(Struct, frozen=True):
     addresses: int | UnsetType = UNSET
 
 
+class SoleWrites(Struct, frozen=True, kw_only=True):
+    """The targeted writes are all that changed a table after the entry `before_index`.
+
+    Attributes:
+        rows: the number of written rows, or of writes if the rows are too many to tell apart.
+        deletes: the number of deletions among the writes.
+    """
+
+    table_id: int
+    before_index: int
+    rows: int
+    deletes: int
+
+
 class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     """What an undo will revert.
 
@@ -164,6 +178,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
         before, between, after: the writes of the same shapes that are not targeted.
         older: the request that completes `before` from a vault.
+        sole: see `sole_writes`.
     """
 
     log_index: int
@@ -181,6 +196,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     between: int = 0
     after: UnselectedWrites = NO_WRITES
     older: CountOlderWrites | UnsetType = UNSET
+    sole: SoleWrites | UnsetType = UNSET
 
 
 @dataclass(slots=True)

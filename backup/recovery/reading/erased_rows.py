@@ -16,13 +16,14 @@ from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
 from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
+from rewinddb.backup.vaults.format.row_filter import hashed_rows_of
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents, payload_row_changes
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
-from rewinddb.model.erasure import HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
@@ -33,6 +34,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.wiping import wipe_deleted
 
 PROGRESS_ROWS: Final = 100_000
+MAX_HASHED_ROWS: Final = 10_000  # a table with more has its erased rows looked up in the log, if possible
 
 
 def hide_in_log(erased: ErasureList, log: Log) -> Log:
@@ -49,17 +51,19 @@ class _ErasedLog(TransformedLog):
     def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
         return self._log.summaries(first, last)
 
-    def erased_keys(self, table_id: int, log_index: int) -> Collection[bytes] | None:
-        keys: set[bytes] = set()
-        for erasure in self._erased.erasures:
-            if log_index < erasure.log_index and table_id in dict(erasure.tables):
-                if len(self._keys_of(erasure)) < len(erasure.keys.digests):
-                    return None
-                keys |= self._keys_of(erasure)
-        return keys
+    def erased_hashes(self, table_id: int, log_index: int) -> Collection[int] | None:
+        hashes: set[int] = set()
+        for erasure in self._erased.after(table_id, log_index):
+            if (hashed := erasure.hashed_in(table_id)) is not None:
+                hashes.update(hashed.key_hashes)
+            elif len(keys := self._keys_of(erasure)) == len(erasure.keys.digests):
+                hashes.update(key_hash(table_id, key) for key in keys)
+            else:
+                return None
+        return hashes
 
     def _read_keys(self, erasure: Erasure) -> set[bytes]:
-        """The list has only digests, but the erasure's own entry deletes those of its rows that still existed."""
+        """For an erasure of an earlier release. Its own entry deletes those of its rows that still existed."""
         with suppress(RewindError):  # then all writes to its tables are read
             for entry in self._log.read(erasure.log_index, erasure.log_index):
                 changes = payload_row_changes(entry.payload, dict(erasure.tables))
@@ -99,9 +103,9 @@ def logged_documents(payload: bytes, collection: str) -> list[PutSystem]:
     return [put for put in PutSystem.among(effects) if put.collection == collection]
 
 
-def hide_in_rows(erased: ErasureList, image: BaseState, rows: ImageRows) -> ImageRows:
-    """Returns the rows of a base state without the erased ones."""
-    return ErasedRows(rows, erased, image.log_index) if image.log_index < erased.last_index else rows
+def hide_in_rows(erased: ErasureList, image: BaseState, rows: ImageRows, log: Log | None = None) -> ImageRows:
+    """Returns the rows of a base state without the erased ones. For `log`, see `remove_erased`."""
+    return ErasedRows(rows, erased, image.log_index, log) if image.log_index < erased.last_index else rows
 
 
 def count_visible(rows: ImageRows, table: TableImage) -> int:
@@ -113,8 +117,9 @@ def count_visible(rows: ImageRows, table: TableImage) -> int:
 class ErasedRows(ImageRows):
     """The rows of a base state at `log_index`, without those that were erased later."""
 
-    def __init__(self, rows: ImageRows, erased: ErasureList, log_index: int) -> None:
+    def __init__(self, rows: ImageRows, erased: ErasureList, log_index: int, log: Log | None) -> None:
         self._rows = rows
+        self._log = log
         self._erased = erased
         self._log_index = log_index
         self._removed: list[tuple[int, bytes]] | None = None
@@ -122,7 +127,7 @@ class ErasedRows(ImageRows):
     def load_into(self, folder: Path, tables: Sequence[Table] | None, workers: int, progress: Progress) -> None:
         self._rows.load_into(folder, tables, workers, progress)
         is_new_directory = tables is None and not isinstance(self._rows, CheckpointRows)
-        self._removed = remove_erased(folder, self._erased, progress, wipes=is_new_directory)
+        self._removed = remove_erased(folder, self._erased, progress, wipes=is_new_directory, log=self._log)
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         return self._rows.entries(table, index_id)
@@ -136,7 +141,7 @@ class ErasedRows(ImageRows):
     @contextmanager
     def prefetching(self, tables: Iterable[TableImage]) -> Iterator[ImageRows]:
         with self._rows.prefetching(tables) as rows:
-            yield ErasedRows(rows, self._erased, self._log_index)
+            yield ErasedRows(rows, self._erased, self._log_index, self._log)
 
     def blocks(self, table: TableImage) -> Iterator[BlockContent] | None:
         return None if self.is_affected(table.table_id) else self._rows.blocks(table)
@@ -155,15 +160,17 @@ class ErasedRows(ImageRows):
         return self._erased.hides(table_id, key, self._log_index)
 
 
-def remove_erased(folder: Path, erased: ErasureList, progress: Progress, wipes: bool) -> list[tuple[int, bytes]]:
+def remove_erased(
+    folder: Path, erased: ErasureList, progress: Progress, wipes: bool, log: Log | None = None
+) -> list[tuple[int, bytes]]:
     """Deletes the rows of a storage directory that later entries erase, and returns their (table ID, key).
 
-    Hashes every key of the affected tables, since the list has no keys to look up. With `wipes`, the files that hold
-    the rows and their index entries are rewritten.
+    The list has no keys to look up, so every key of an affected table is hashed, unless `log`, which must still have
+    the erased rows, supplies them. With `wipes`, the files that hold the rows and their index entries are rewritten.
     """
     with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
         machine = Machine(engine)
-        if found := list(_erased_keys(machine, erased, progress)):
+        if found := list(_erased_keys(machine, erased, progress, log)):
             tables = [machine.catalog.tables[table_id] for table_id in dict(found)]
             index_ids = {index.index_id for table in tables for index in table.indexes.values()}
             _delete_rows(engine, found, bool(index_ids))
@@ -175,15 +182,44 @@ def remove_erased(folder: Path, erased: ErasureList, progress: Progress, wipes: 
     return found
 
 
-def _erased_keys(machine: Machine, erased: ErasureList, progress: Progress) -> Iterator[tuple[int, bytes]]:
+def _erased_keys(
+    machine: Machine, erased: ErasureList, progress: Progress, log: Log | None
+) -> Iterator[tuple[int, bytes]]:
     log_index = machine.applied_index
     for table_id in (one for one in machine.catalog.tables if erased.affects(one, log_index)):
+        is_large = machine.store.count(table_id) > MAX_HASHED_ROWS
+        if is_large and log is not None and (keys := _logged_keys(log, erased, table_id, log_index)) is not None:
+            yield from ((table_id, key) for key in sorted(keys) if machine.store.get(table_id, key) is not None)
+            continue
         prefix = table_prefix(table_id)
         for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
             if erased.hides(table_id, key[PREFIX_BYTES:], log_index):
                 yield table_id, key[PREFIX_BYTES:]
             if not done % PROGRESS_ROWS:
                 progress("checked", done, machine.store.count(table_id))
+
+
+def _logged_keys(log: Log, erased: ErasureList, table_id: int, log_index: int) -> set[bytes] | None:
+    """Returns a set that has the key of every row which a table had at `log_index` and which is erased, or None.
+
+    An erasure leaves none of its rows in a table that exists. So each was deleted by the erasure's entry or an earlier
+    one, which the key filters find. That holds only if the erasure is in this log, and not in that of a relative.
+    """
+    erasures = erased.after(table_id, log_index)
+    tables = [hashed for one in erasures if (hashed := one.hashed_in(table_id)) is not None and hashed.is_cleared]
+    last_index = erasures[-1].log_index
+    if len(tables) < len(erasures):
+        return None
+    hashes = {hashed for table in tables for hashed in table.key_hashes}
+    keys, unseen = set[bytes](), {(one.log_index, one.id) for one in erasures}
+    with suppress(RewindError):  # the target does not need this part of the log, and the last erasure stays unseen
+        for entry in log.read(log_index + 1, last_index, only=hashed_rows_of([table_id], hashes)):
+            deleted = (key for _, key, row in payload_row_changes(entry.payload, (table_id,)) if row is None)
+            keys.update(
+                key for key in deleted if key_hash(table_id, key) in hashes and erased.hides(table_id, key, log_index)
+            )
+            unseen -= {(entry.log_index, put.key) for put in logged_documents(entry.payload, ERASURE_LIST.name)}
+    return None if unseen else keys
 
 
 def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_indexes: bool) -> None:

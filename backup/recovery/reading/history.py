@@ -100,9 +100,8 @@ class History:
     def open_rows(self, base: BaseState) -> ImageRows:
         if isinstance(base, ImageManifest):
             return hide_in_rows(self.erased, base, VaultRows(self.vaults[base.cluster_id], base))
-        return hide_in_rows(
-            self.erased, base, base.locked_rows if isinstance(base, CheckpointState) else ImageRows(base)
-        )
+        rows = base.locked_rows if isinstance(base, CheckpointState) else ImageRows(base)
+        return hide_in_rows(self.erased, base, rows, self._log)
 
     def plan(self, stop: StopPoint, names: Collection[str] = ()) -> ReplayPlan:
         """Returns the shortest plan that reaches `stop`. Raises the errors of `plan_restore`."""

@@ -12,8 +12,10 @@ from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size
+from rewinddb.server.jobs.scratch import require_room
 
 MEMORY_BYTES: Final = 8 << 20
+CHECKED_BYTES: Final = 1 << 20  # written between two checks of the disk
 READ_BYTES: Final = 64 << 10
 MAX_RESULT_BYTES: Final = 64 << 20  # of rows that a job returns in one message, which may not be larger either
 
@@ -25,11 +27,17 @@ class SpilledBytes:
 
     def __init__(self, folder: Path | None) -> None:
         self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=None if folder is None else str(folder))  # noqa: SIM115
+        self._folder = folder
         self.size = 0
+        self._allowed = MEMORY_BYTES
         finalize(self, self._file.close)
 
     def put(self, content: bytes) -> bytes:
-        """Appends `content` and returns its handle."""
+        """Appends `content` and returns its handle. Raises NoScratchSpace."""
+        if (size := self.size + len(content)) > self._allowed:
+            on_disk = self.size if self.size > MEMORY_BYTES else 0
+            self._allowed = size + CHECKED_BYTES
+            require_room(self._folder, "The next step of the job", self._allowed - on_disk, on_disk)
         self._file.seek(self.size)
         self._file.write(content)
         self.size += len(content)

@@ -16,7 +16,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import MALFORMED, KeyFilter
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.query_summaries import NO_ROWS_PATTERN, UNSUMMARIZED, QuerySummary
-from rewinddb.backup.vaults.format.row_filter import RowFilter, payload_test, rows_of
+from rewinddb.backup.vaults.format.row_filter import RowFilter, hashed_rows_of, payload_test, rows_of
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.effect_types import AlterTable, CreateTable, DeleteSystem, PutSystem, RenameDatabase, named
@@ -144,10 +144,10 @@ class SummaryReader:
     ) -> Iterator[LogEntry]:
         """Yields the outline, and the entries that are marked or may write a requested or erased key."""
         tables = {table_id for run in runs for table_id in run.tables}
-        erased = {table_id: self.log.erased_keys(table_id, first) for table_id in tables}
-        if unknown := {table_id for table_id, keys in erased.items() if keys is None}:
+        erased = {table_id: self.log.erased_hashes(table_id, first) for table_id in tables}
+        if unknown := {table_id for table_id, hashes in erased.items() if hashes is None}:
             is_needed = is_needed | (columns.by_pattern(lambda pattern: pattern.rows(unknown.__contains__)) > 0)
-        by_key = [rows_of([table_id], keys) for table_id, keys in erased.items() if keys]
+        by_key = [hashed_rows_of([table_id], hashes) for table_id, hashes in erased.items() if hashes]
         has_key = payload_test(self.keys, with_erased=bool(by_key))
         if self.keys:
             by_key.append(rows_of({*filter(self.has_table, tables), *_renamed(outline, tables)}, self.keys))

@@ -5,6 +5,7 @@ Names are resolved at the target. In the base backup, tables may have had other 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -28,6 +29,7 @@ from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.table_definition import TableDefinition
 
 BUCKET_ENTRIES: Final = 256  # number of entries per bucket
+LOGGED_ROW_BYTES: Final = 250  # assumed for the parts of the log that are skipped
 MAX_SUGGESTED: Final = 10
 OLDER_TABLES_UNKNOWN: Final = "Tables older than this server's log are unknown."
 
@@ -52,6 +54,7 @@ class TargetScan:
         dropped: tables dropped on the way, including those that the base backup does not have.
         catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
+        logged_rows: table_id -> an estimate of the row writes that a replay of that table has to read.
     """
 
     state: LogWalk
@@ -59,6 +62,7 @@ class TargetScan:
     dropped: set[int] = field(default_factory=set)
     catalog_buckets: set[int] = field(default_factory=set)
     last_written: dict[int, int] = field(default_factory=dict)
+    logged_rows: dict[int, int] = field(default_factory=dict)
 
     def table_name(self, table: Table) -> TableName:
         """Returns a table's name at the target."""
@@ -97,6 +101,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
     dropped: set[int] = set()
     catalog_buckets: set[int] = set()
     last_written: dict[int, int] = {}
+    logged_rows: Counter[int] = Counter()
     first_index = source.plan.image.log_index + 1
 
     def needs(run: KeyFilter) -> bool:
@@ -105,6 +110,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 buckets = range(max(run.first_index, first_index) // BUCKET_ENTRIES, log_index // BUCKET_ENTRIES + 1)
                 touched.setdefault(table_id, set()).update(buckets)
                 skipped_writes[table_id] = log_index
+                logged_rows[table_id] += run.size // LOGGED_ROW_BYTES
         return False
 
     skipped_writes: dict[int, int] = {}
@@ -116,11 +122,12 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
             for table_id in written_tables(step.effects):
                 touched.setdefault(table_id, set()).add(step.log_index // BUCKET_ENTRIES)
                 last_written[table_id] = step.log_index
+                logged_rows[table_id] += len(step.effects)
             for drop in DropTable.among(step.effects):
                 dropped.add(drop.table_id)
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
-        return TargetScan(walk, touched, dropped, catalog_buckets, last_written)
+        return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows)
 
 
 def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:

@@ -39,6 +39,7 @@ from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
 from rewinddb.server.integrity.records import new_generation
+from rewinddb.server.jobs.scratch import usage_without_scratch
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.backup")
@@ -458,7 +459,11 @@ class CheckpointManager:
     def _spare_bytes(self) -> int:
         """Returns how many more bytes checkpoints may use; negative if they must free space."""
         free, disk_bytes = self._disk()
-        return free - max(min(disk_bytes // FREE_SHARE, MAX_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))
+        return free - _kept_free_bytes(disk_bytes)
+
+
+def _kept_free_bytes(disk_bytes: int) -> int:
+    return max(min(disk_bytes // FREE_SHARE, MAX_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))
 
 
 def create_checkpoint_manager(
@@ -482,7 +487,7 @@ def create_checkpoint_manager(
             monotonic_seconds, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms
         ),
         limits=CheckpointLimits(settings.disk_percent, settings.keep_ms, is_branch),
-        disk=lambda: disk_usage(data.path),
+        disk=lambda: usage_without_scratch(data.path, _kept_free_bytes(disk_usage(data.path)[1]) + 1),
         in_thread=deferToThread,
         free_leftovers=free_leftovers,
     )

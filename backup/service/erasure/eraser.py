@@ -6,7 +6,7 @@ rows of jobs. No restore or undo runs meanwhile, since it could write versions t
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Collection, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -23,7 +23,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteRow
-from rewinddb.model.erasure import ERASURE_LIST, Erasure, keyed_digest
+from rewinddb.model.erasure import ERASURE_LIST, ErasedTable, Erasure, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.provenance import TableRecord
@@ -40,13 +40,17 @@ T = TypeVar("T")
 
 
 class PlannedErasure(NamedTuple):
-    """An erasure before it has a log index. `rows` has (table ID, key) of the rows to delete if they exist."""
+    """An erasure before it has a log index.
+
+    `rows` has (table ID, key) of the rows to delete if they exist, and `key_hashes` is by table ID.
+    """
 
     id: str
     name: str
     coverage: Coverage
     keeps_copies: bool
     rows: Sequence[tuple[int, bytes]]
+    key_hashes: Mapping[int, Collection[int]]
 
 
 class Eraser:
@@ -177,7 +181,8 @@ class Eraser:
             for part, coverage in enumerate(graph.cover_in_branch(erasure)):
                 rows: list[tuple[int, bytes]] = []
                 erasure_id = f"{erasure.id}-{part}" if part else erasure.id
-                planned.append(PlannedErasure(erasure_id, erasure.name, coverage, erasure.keeps_copies, rows))
+                hashes = {one.table_id: one.key_hashes for one in erasure.hashed if one.table_id in coverage.covered}
+                planned.append(PlannedErasure(erasure_id, erasure.name, coverage, erasure.keeps_copies, rows, hashes))
                 for table_id in coverage.covered:
                     by_digest = rows_by_digest.setdefault(table_id, {}).setdefault(coverage.keys.secret, {})
                     by_digest.update(dict.fromkeys(coverage.keys.digests, rows))
@@ -215,6 +220,10 @@ def _erasure(graph: TableGraph, planned: PlannedErasure, cluster_id: str, log_in
         primary_key=coverage.primary_key,
         spared=tuple((one, graph.records[one].uuid) for one in sorted(coverage.spared)),
         keeps_copies=planned.keeps_copies,
+        hashed=tuple(
+            ErasedTable(table_id=table_id, key_hashes=tuple(sorted(hashes)), is_cleared=table_id in graph.live)
+            for table_id, hashes in sorted(planned.key_hashes.items())
+        ),
     )
 
 

@@ -57,6 +57,7 @@ class LocalPurge:
 
     Attributes:
         phase: what it is doing or waiting for.
+        percent: how much of the storage files it has rewritten.
         log_start: the first entry that it will leave in the WAL, once that is known. Vaults need all before it.
     """
 
@@ -66,6 +67,7 @@ class LocalPurge:
         self._key_filters = backups.key_filters
         self._ports = ports
         self.phase = ""
+        self.percent = 0.0
         self.log_start = 0
         self._room_bytes = 0
         self._measuring = BackgroundTask("measuring the room for a purge")
@@ -106,7 +108,7 @@ class LocalPurge:
     async def run(self) -> None:
         """Purges the data directory. Raises RewindError or OSError."""
         server, in_thread = self._server, self._context.in_thread
-        self.log_start = 0
+        self.log_start, self.percent = 0, 0.0
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
         await self._rewrite(engine)
@@ -145,14 +147,26 @@ class LocalPurge:
             self.phase = "rewriting the storage files"
             self._require_sound_rows()
             try:
-                await self._context.in_thread(
-                    wipe_deleted, engine, affected_ranges(server.machine.catalog), spare_bytes
-                )
+                await self._wipe(engine)
                 return
             except DiskFull:
                 until_s = min(until_s, server.launcher.seconds() + RELEASE_WAIT_S)
                 if server.launcher.seconds() > until_s or not await self._make_room():
                     raise
+
+    async def _wipe(self, engine: RocksEngine) -> None:
+        """The engine reports no progress of a compaction, so the files that appear meanwhile are measured."""
+        ranges, in_thread = affected_ranges(self._server.machine.catalog), self._context.in_thread
+        earlier = await in_thread(_file_sizes, engine.directory)
+        expected, written = rewrite_bytes(engine.files(), ranges), dict[str, int]()
+        wiping = in_thread(wipe_deleted, engine, ranges, spare_bytes)
+        while not wiping.called:
+            written |= await in_thread(_file_sizes, engine.directory)
+            done = sum(size for name, size in written.items() if name not in earlier)
+            self.percent = max(self.percent, min(100 * done / max(expected, 1), 100))
+            await self._context.sleeper.sleep(POLL_S)
+        await wiping
+        self.percent = 100
 
     async def _make_room(self) -> bool:
         """Deletes the history if the rewrite fits without it, and returns whether it does."""
@@ -225,6 +239,14 @@ def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tup
     spared.sort()
     ranges = zip([b"\0", *map(prefix_end, spared)], [*spared, UNUSED_PREFIX], strict=True)
     return [(low, high) for low, high in ranges if low < high]
+
+
+def _file_sizes(rows: Path) -> dict[str, int]:
+    sizes = {}
+    for path in rows.glob("*.sst"):
+        with suppress(FileNotFoundError):
+            sizes[path.name] = path.stat().st_size
+    return sizes
 
 
 def _file_time_ns(directory: Path) -> int:

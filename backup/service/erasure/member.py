@@ -38,7 +38,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         erased_index, purged_index: the last erasure that it has applied to all its branches, and purged.
-        phase, log_start: see `LocalPurge`.
+        phase, percent, log_start: see `LocalPurge`.
         error: why its last attempt at the erasure `failed_index` failed.
         spare_bytes: the disk space that a purge may use. Earlier releases do not report it.
         branch_bytes: the size of each branch, including the files that it shares.
@@ -47,6 +47,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
     erased_index: int = 0
     purged_index: int = 0
     phase: str = ""
+    percent: float = 0
     log_start: int = 0
     failed_index: int = 0
     error: str = ""
@@ -98,6 +99,7 @@ class MemberErasures:
         return msgspec.structs.replace(
             self._state,
             phase=purge.phase,
+            percent=purge.percent,
             log_start=purge.log_start,
             branches=self._branches.names(),
             spare_bytes=purge.spare_bytes(),

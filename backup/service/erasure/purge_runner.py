@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
@@ -38,17 +38,20 @@ class PurgeRunner:
         self._eraser = eraser
         self._member = member
 
-    async def purge_vaults(self, job: Job[ErasureJob], predecessors: Mapping[str, list[str]]) -> None:
+    async def purge_vaults(
+        self, job: Job[ErasureJob], predecessors: Mapping[str, list[str]], on_percent: Callable[[float], None]
+    ) -> None:
         """Leaves only a new full backup and the log after it in every vault. Raises RewindError.
 
         `predecessors` has, by vault ID, the IDs of the earlier clusters that the preview has included.
+        `on_percent` receives the progress of the backup.
         """
         backups, vaults = self._backups, list(self._documents.all(VAULTS).values())
         if not vaults:
             return
         async with self._eraser.holding(backups.task_queue, check=job.check_cancelled):  # tasks copy old backups
             job.row = replace(job.row, phase="taking a full backup")
-            backup = await self._back_up(job, vaults)
+            backup = await self._back_up(job, vaults, on_percent)
             job.row = replace(job.row, phase="deleting older history")
             for vault in vaults:
                 await self._wait_for_archiving(job, vault, backup.log_index or 0)
@@ -83,13 +86,23 @@ class PurgeRunner:
             if vault.noted_index < needed <= (archived := self._archived_index(vault)):
                 yield VAULTS.put(catalog, key, replace(vault, noted_index=archived))
 
-    async def _back_up(self, job: Job[ErasureJob], vaults: Sequence[VaultDocument]) -> BackupJob:
+    async def _back_up(
+        self, job: Job[ErasureJob], vaults: Sequence[VaultDocument], on_percent: Callable[[float], None]
+    ) -> BackupJob:
         queued = new_backup([vault.name for vault in vaults], self._documents.now_ms(), job.row.requested_by)
         await self._documents.change(lambda catalog: [BACKUPS.put(catalog, queued.id, queued)])
         ended: Deferred[BackupJob] = Deferred()
         self._backups.backup_queue.when_done(
             queued.id, lambda error, row=None: ended.errback(error) if error else ended.callback(row)
         )
+
+        def report() -> None:
+            if (running := self._backups.backup_queue.running) is not None and running.id == queued.id:
+                on_percent(running.row.percent)
+            if not ended.called:
+                self._backups.launcher.call_later(POLL_S, report)
+
+        report()
         backup = await job.wait_for(ended)
         if backup.state != SUCCESSFUL or len(backup.images) < len(vaults):
             raise RewindError(f"The new backup failed: {backup.error or '; '.join(backup.warnings or ())}")

@@ -30,11 +30,13 @@ from rewinddb.backup.service.erasure.request import ERASURES, ErasureJob, Remain
 from rewinddb.backup.service.erasure.vault_jobs import FindOtherClusters, OtherCluster
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.archiving.writers import ServerJob
+from rewinddb.backup.vaults.format.key_filters import key_hash
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
@@ -42,6 +44,7 @@ from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.storage.wiping import COMPACTION_WAIT_S, DELETION_S
 
+BACKUP_WEIGHT: Final = 2  # the time of a purge's full backup, relative to that of rewriting the storage files
 POLL_S: Final = 0.1
 REPORT_DELAY_S: Final = 3.0  # until each member has measured its room for a purge, and reported it
 MEMBER_TIMEOUT_S: Final = 10.0  # without a status report
@@ -166,7 +169,8 @@ class ErasureRunner:
             rows = [(table_id, key) for table_id in sorted(graph.live & coverage.covered.keys()) for key in own_keys]
             spared = {one: why for one, why in coverage.spared.items() if why is not Relation.UNDECIDED or one in named}
             listed = Coverage(coverage.keys, coverage.primary_key, coverage.covered, spared)
-            planned.append(PlannedErasure(secrets.token_hex(8), row.table, listed, not row.copies, rows))
+            hashes = {table_id: {key_hash(table_id, key) for key in own_keys} for table_id in coverage.covered}
+            planned.append(PlannedErasure(secrets.token_hex(8), row.table, listed, not row.copies, rows, hashes))
         return planned
 
     async def _preview(
@@ -292,24 +296,37 @@ class ErasureRunner:
 
     async def _purge(self, job: Job[ErasureJob], log_index: int) -> None:
         emptied = {key: [one.cluster_id for one in found if not one.protection] for key, found in self._others.items()}
-        await self.purges.purge_vaults(job, emptied)
+        weights = {"backup": BACKUP_WEIGHT if self._documents.all(VAULTS) else 0, "members": 1}
+        progress = PhasedProgress(lambda _, done, total: job.progress(100 * done / total, job.row.rows, 0), weights)
+        await self.purges.purge_vaults(job, emptied, lambda percent: progress("backup", percent, 100))
         job.check_cancelled()
         await self.purges.request_of_members(log_index)
         problems: list[str] = []
-        await self._wait_for_members(job, log_index, lambda state: state.purged_index, problems)
+        on_percent = partial(progress, "members", total=100)
+        await self._wait_for_members(job, log_index, lambda state: state.purged_index, problems, on_percent)
         if problems:
             raise RewindError(" ".join(problems))
 
     async def _wait_for_members(
-        self, job: Job[ErasureJob], log_index: int, reached: Callable[[MemberState], int], problems: list[str]
+        self,
+        job: Job[ErasureJob],
+        log_index: int,
+        reached: Callable[[MemberState], int],
+        problems: list[str],
+        on_percent: Callable[[float], None] = lambda percent: None,
     ) -> None:
-        """Waits until each member has reached the erasure, failed or fallen silent. Adds the latter to `problems`."""
+        """Waits until each member has reached the erasure, failed or fallen silent. Adds the latter to `problems`.
+
+        `on_percent` receives the progress of the slowest member's purge.
+        """
         seconds, waiting = self._backups.launcher.seconds, set(self._states())
         heard_s = dict.fromkeys(waiting, seconds())
         while waiting:
             job.check_cancelled()
             self._member.tick()
             states = self._states()
+            running = (one for one in map(states.get, waiting) if one is not None and reached(one) < log_index)
+            on_percent(min((one.percent if one.phase else 0 for one in running), default=0))
             for name in sorted(waiting):
                 state = states.get(name)
                 if name not in states or (state is not None and reached(state) >= log_index):

@@ -3,8 +3,9 @@
     r.table("orders").run(conn, at="-10m")
 
     cache                   the open points in time
-    rows                    the rows at one of them, in one engine, with each table rebuilt on first read
-    rebuild_jobs, indexes   the worker jobs that read the catalog, and rebuild tables and their indexes
+    rows                    the rows at one of them, in one engine, with each table rebuilt on first scan
+    lookups                 single rows of tables that are not rebuilt
+    rebuild_jobs            the worker jobs that read the catalog or single rows, and rebuild tables and their indexes
     history_log             the log before the WAL, for resumed feeds; `inherited_log` adds that of predecessors
 
 An open point in time costs only its catalog until a query reads one of its tables. It is closed when idle.

@@ -26,7 +26,14 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
-from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, PastStorage, ReadCatalog, RebuildTable
+from rewinddb.backup.service.time_travel.lookups import RowLookups
+from rewinddb.backup.service.time_travel.rebuild_jobs import (
+    FindRows,
+    PastCatalog,
+    PastStorage,
+    ReadCatalog,
+    RebuildTable,
+)
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult, open_storage
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -37,6 +44,7 @@ from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.server.data.views import ViewData
 from rewinddb.server.system_tables import Row, SystemTable
 
@@ -145,8 +153,9 @@ class TimeTravelCache:
         return data
 
     def tick(self) -> None:
-        """Closes the points that have been idle for IDLE_S."""
-        oldest_s = self._now_s() - IDLE_S
+        """Closes the points that have been idle for IDLE_S, or for BUSY_S if the server needs their disk space."""
+        is_short = any(point.storage for point in self._open.values()) and not spare_bytes(self._folder)
+        oldest_s = self._now_s() - (BUSY_S if is_short else IDLE_S)
         for key in [key for key, point in self._open.items() if point.used_s < oldest_s and not point.jobs]:
             self._close(key, self._open[key])
 
@@ -226,7 +235,12 @@ class TimeTravelCache:
             point.jobs_by_table[table_id] = shared = SharedResult(job)
             return shared.result()
 
-        rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, on_read)
+        def find(table_id: int, keys: list[bytes]) -> Deferred[list[bytes | None]]:
+            request = FindRows(to=f"index:{log_index}", table_id=table_id, keys=keys)
+            return self._history.run(request, request.to)
+
+        lookups = RowLookups(find, result.rebuild_costs)
+        rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, lookups, on_read)
         return rows
 
     async def _add_table(self, point: _PointInTime, rows: PointInTimeRows, table_id: int) -> None:

@@ -1,11 +1,11 @@
-"""Worker jobs for time-travel queries and branches: read the catalog at a recovery target, or rebuild tables there.
+"""Worker jobs for time-travel queries and branches: read the catalog or rows at a target, or rebuild tables there.
 
 A rebuilt directory gets its final name only after its indexes are built.
 """
 
 from __future__ import annotations
 
-import shutil
+from collections import Counter
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,32 +18,42 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import link_storage
-from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
+from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, suggesting_workarounds
 from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.reading.target_scan import (
     NotFoundAtTarget,
     TargetScan,
+    documents_at,
     scan_to_target,
     select_tables,
     touching,
 )
 from rewinddb.backup.recovery.restore.gap_report import format_gap, resolve_target_time
-from rewinddb.backup.recovery.restore.rebuild import TableSubset, rebuild, replay_more_tables, scratch_directory
+from rewinddb.backup.recovery.restore.rebuild import (
+    TableSubset,
+    check_rows,
+    rebuild,
+    replay_more_tables,
+    scratch_directory,
+)
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import AlterTable, CreateDatabase, CreateTable, TableEffect, named
-from rewinddb.model.errors import NoSpace
-from rewinddb.model.formatting import format_size
 from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.pipe import SimplePipe
+from rewinddb.server.jobs.scratch import require_room, suggesting_cheaper_way
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.table_copy import copy_table
 
 COMPRESSION_RATIO: Final = 4  # assumed compression ratio of the archived log
 MAX_SINGLE_ADDITIONS: Final = 3  # then all other tables are replayed together, so that reading all takes few jobs
+MAX_FOUND_BYTES: Final = 8 << 20
+CHEAPER_READS: Final = (
+    "`get` and `get_all` by primary key need no copy, and `rewinddb at` can serve a vault's past on another machine."
+)
 
 T = TypeVar("T")
 
@@ -57,6 +67,7 @@ class PastCatalog(Struct, frozen=True, kw_only=True):
             `not_in_step`, which `info` shows.
         unchanged_since: table ID -> a log index since which its rows have not changed.
         has_copies: whether any table is replicated from another server.
+        rebuild_costs: table ID -> about the number of rows that its rebuild has to load or replay.
     """
 
     log_index: int
@@ -64,10 +75,19 @@ class PastCatalog(Struct, frozen=True, kw_only=True):
     effects: list[tuple[Any, ...]]
     unchanged_since: dict[int, int]
     has_copies: bool
+    rebuild_costs: dict[int, int] = {}
 
 
 class ReadCatalog(SimpleHistoryRequest[PastCatalog], tag="read_catalog", frozen=True, kw_only=True):
     to: str
+
+
+class FindRows(SimpleHistoryRequest[list[bytes | None]], tag="find_rows", frozen=True, kw_only=True):
+    """Returns the rows of `keys`, with None for a missing one. It ends early after about MAX_FOUND_BYTES."""
+
+    to: str
+    table_id: int
+    keys: list[bytes]
 
 
 class PastStorage(Struct, frozen=True):
@@ -96,12 +116,18 @@ class RebuildTable(SimpleHistoryRequest[PastStorage], tag="rebuild_table", froze
     folder: Path
     previous: PastStorage | None = None
 
+    def scratch_folder(self) -> Path:
+        return self.folder.parent
+
 
 class RebuildAll(SimpleHistoryRequest[Checkpoint], tag="rebuild_all", frozen=True, kw_only=True):
     """Creates the storage directory `folder` with all rows and indexes, hard-linking a local checkpoint if possible."""
 
     to: str
     folder: Path
+
+    def scratch_folder(self) -> Path:
+        return self.folder.parent
 
 
 def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
@@ -119,7 +145,45 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
         effects=effects,
         unchanged_since={key: scan.last_written.get(key, planned.plan.image.log_index) for key in tables},
         has_copies=bool(gaps.tables),
+        rebuild_costs=_rebuild_costs(planned, scan),
     )
+
+
+def _rebuild_costs(planned: RestorePlan, scan: TargetScan) -> dict[int, int]:
+    """A checkpoint's rows are only linked, unless they have to be searched for erased ones, or for a new index."""
+    base, costs = planned.plan.image, Counter(scan.logged_rows)
+    is_linked = not planned.known.vaults and planned.known.erased.last_index <= base.log_index
+    for image in base.tables:
+        if (table := scan.state.catalog.tables.get(image.table_id)) is not None:
+            has_new_index = any(index.index_id >= base.next_id for index in table.indexes.values())
+            costs[image.table_id] += 0 if is_linked and not has_new_index else image.rows
+    return costs
+
+
+def find_rows(request: FindRows, pipe: SimplePipe) -> list[bytes | None]:
+    planned, spilled = request.source.plan(request.to), SpilledBytes(request.source.make_scratch())
+    source = planned.source
+    with suggesting_workarounds(planned):
+        scan = scan_to_target(source)
+        table = _table_at_target(scan, request.table_id)
+        handles = documents_at(source, scan, table, set(request.keys), spilled.put)
+    rows: list[bytes | None] = []
+    size = 0
+    for key in request.keys:
+        if size >= MAX_FOUND_BYTES:
+            break
+        rows.append(row := None if (handle := handles[key]) is None else spilled.get(handle))
+        size += len(row or b"")
+        if row is not None and not source.is_trusted:
+            check_rows(scan.table_name(table), table.primary_key, (key,), (row,))
+    return rows
+
+
+def _table_at_target(scan: TargetScan, table_id: int) -> Table:
+    table = scan.state.catalog.tables.get(table_id)
+    if table is None:
+        raise NotFoundAtTarget("The table did not exist at the recovery target.")
+    return table
 
 
 def _gap_effect(table_id: int, gap: ReplicationGap) -> Effect:
@@ -142,12 +206,16 @@ def _visible_effects(scan: TargetScan) -> list[Effect]:
 def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
     planned, folder = request.source.plan(request.to), request.folder
     source = planned.source
-    with suggesting_workarounds(planned), scratch_directory(folder.with_name(f"{folder.name}.building")) as building:
+    with (
+        suggesting_workarounds(planned),
+        suggesting_cheaper_way(CHEAPER_READS),
+        scratch_directory(folder.with_name(f"{folder.name}.building")) as building,
+    ):
         scan = scan_to_target(source)
-        table = scan.state.catalog.tables.get(request.table_id)
-        if table is None:
-            raise NotFoundAtTarget("The table did not exist at the recovery target.")
-        check_free_space(folder.parent, scan.table_name(table), estimate_table_bytes(source, scan, table))
+        table = _table_at_target(scan, request.table_id)
+        require_room(
+            folder.parent, f"A past copy of {scan.table_name(table)}", estimate_table_bytes(source, scan, table)
+        )
         add_table = _add_from_checkpoint if source.is_trusted else _add_from_vault
         storage = add_table(source, TableSubset(scan, [table]), building, request.previous, pipe.step)
         building.rename(folder)
@@ -224,13 +292,3 @@ def estimate_table_bytes(source: RestoreSource, scan: TargetScan, table: Table) 
     needed = touching(source, scan, [table.table_id])
     in_log = sum(step.segment.stored_bytes for step in source.plan.replays if step.first_index in needed)
     return in_image + COMPRESSION_RATIO * in_log
-
-
-def check_free_space(folder: Path, name: TableName, size: int) -> None:
-    """Raises NoSpace if the copy would take more than half of the free space, which the server needs."""
-    free = shutil.disk_usage(folder).free
-    if size > free // 2:
-        raise NoSpace(
-            f"A past copy of {name} needs about {format_size(size)} of disk space, and {format_size(free)} are free.",
-            "Half of that must stay free. Restore the table elsewhere, or serve it with `rewinddb at`.",
-        )

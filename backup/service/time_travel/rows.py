@@ -1,7 +1,7 @@
-"""The rows at one recovery target (the `SnapshotRows` port). Each table is rebuilt when it is first read.
+"""The rows at one recovery target (the `SnapshotRows` port). Each table is rebuilt when it is first scanned.
 
 All tables are in one storage engine, which is replaced to add one. Concurrent queries share one rebuild. After a
-failure, the next query tries again.
+failure, the next query tries again. Until then, a few rows of a large table are looked up by key (`lookups`).
 """
 
 from __future__ import annotations
@@ -13,9 +13,11 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from rewinddb.backup.service.time_travel.lookups import RowLookups
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.errors import NoScratchSpace, ReqlOpFailedError, RewindError
 from rewinddb.reql.context.responses import Fibers
+from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.storage.engine import scan
 from rewinddb.storage.layout import COUNTS_HIGH, COUNTS_LOW, id_in_key
 from rewinddb.storage.rocks import RocksReader
@@ -85,12 +87,19 @@ class PointInTimeRows:
     """The rows at one target. `on_read` is called on every read, for idle detection."""
 
     def __init__(
-        self, catalog: Catalog, log_index: int, fibers: Fibers, add_table: AddTable, on_read: Callable[[], None]
+        self,
+        catalog: Catalog,
+        log_index: int,
+        fibers: Fibers,
+        add_table: AddTable,
+        lookups: RowLookups,
+        on_read: Callable[[], None],
     ) -> None:
         self.catalog = catalog
         self.applied_index = log_index
         self._fibers = fibers
         self._add_table = add_table
+        self._lookups = lookups
         self._on_read = on_read
         self._view: StoreView | None = None
         self._table_ids: frozenset[int] = frozenset()  # those that `_view` has
@@ -107,8 +116,7 @@ class PointInTimeRows:
         """Returns a view that has a table, waiting for its rebuild if necessary. It is valid until the fiber yields."""
         self._on_read()
         while table_id not in self._table_ids:
-            if self.is_closed:
-                raise ReqlOpFailedError("This point in time was closed. Run the query again.")
+            self._check_open()
             if self._adding is None or self._adding[1].is_done:
                 self._adding = table_id, SharedResult(self._add_table(table_id))
             added_id, result = self._adding
@@ -122,10 +130,37 @@ class PointInTimeRows:
         return self._view
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
-        return self._table(table_id).get(table_id, key)
+        if table_id in self._table_ids:
+            return self._table(table_id).get(table_id, key)
+        return self.get_many(table_id, (key,))[0]
 
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        return self._table(table_id).get_many(table_id, keys)
+        if table_id in self._table_ids:
+            return self._table(table_id).get_many(table_id, keys)
+        self._check_open()
+        self._on_read()
+        found = self._lookups.cached(table_id, keys)
+        if missing := set(keys) - found.keys():
+            if not self._lookups.try_charge(table_id, len(missing)) and (view := self._table_if_it_fits(table_id)):
+                return view.get_many(table_id, keys)
+            found |= SharedResult(Deferred.fromCoroutine(self._lookups.find(table_id, list(missing)))).wait(
+                self._fibers
+            )
+            self._check_open()  # an erasure may have closed it, and the job may have read the erased rows before
+        return [found[key] for key in keys]
+
+    def _table_if_it_fits(self, table_id: int) -> StoreView | None:
+        try:
+            return self._table(table_id)
+        except ReqlOpFailedError as error:
+            if not (isinstance(error.__cause__, WorkerFailed) and error.__cause__.kind == NoScratchSpace.__name__):
+                raise
+        self._lookups.postpone_rebuild(table_id)
+        return None
+
+    def _check_open(self) -> None:
+        if self.is_closed:
+            raise ReqlOpFailedError("This point in time was closed. Run the query again.")
 
     def scan_rows(
         self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
@@ -156,4 +191,5 @@ class PointInTimeRows:
     def close(self) -> None:
         """Closes the engine. Queries that still read from it fail."""
         self.is_closed = True
+        self._lookups.clear()
         self.switch(None, frozenset())

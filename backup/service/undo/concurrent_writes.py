@@ -17,6 +17,7 @@ from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
 from rewinddb.reql.context.env import RetainedLog
+from rewinddb.server.jobs.scratch import require_room
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
@@ -41,9 +42,13 @@ class RecentLog(Protocol):
 
 
 class ConcurrentWrites:
-    """The writes after `log_index`, the last entry that the worker has read. `file` is created on demand."""
+    """The writes after `log_index`, the last entry that the worker has read. `file` is created on demand.
+
+    `written_tables` has the IDs of the undo's tables in which `catch_up` has seen a write.
+    """
 
     def __init__(self, log: RecentLog, log_index: int, file: Path) -> None:
+        self.written_tables: set[int] = set()
         self._log = log
         self._log_index = log_index
         self._file = file
@@ -81,6 +86,7 @@ class ConcurrentWrites:
         rows: dict[tuple[int, bytes], _Written] = {}
         for log_index, payload in entries:
             for table_id, key, row in payload_row_changes(payload, pending_keys):
+                self.written_tables.add(table_id)
                 if key <= pending_keys[table_id]:
                     continue
                 name = table_id, key
@@ -92,8 +98,10 @@ class ConcurrentWrites:
                 rows[name] = written
             self._log_index = log_index
         if rows:
-            values = ((*name, msgspec.msgpack.encode(written)) for name, written in rows.items())
-            self._open().executemany("REPLACE INTO rows VALUES (?, ?, ?)", values)
+            values, db = [(*name, msgspec.msgpack.encode(written)) for name, written in rows.items()], self._open()
+            size = sum(len(written) for _, _, written in values)
+            require_room(self._file, "Tracking the writes during the undo", size, self._file.stat().st_size)
+            db.executemany("REPLACE INTO rows VALUES (?, ?, ?)", values)
 
     def _get(self, table_id: int, key: bytes) -> _Written | None:
         if self._db is None:

@@ -82,6 +82,13 @@ class WrittenValue(Document, frozen=True, kw_only=True):
     is_exact: bool
 
 
+class EquivalentRestore(Document, frozen=True, kw_only=True):
+    """The restore of `table` to the recovery target `to` gives the same rows as the undo."""
+
+    table: str
+    to: str
+
+
 class UndoJob(JobDocument, frozen=True, kw_only=True):
     """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address` and a period.
 
@@ -100,6 +107,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         skipped: `RowHistory.skip_reason` -> rows that stay as they are, and do not count as `unchanged`.
         partly_skipped: the same for rows that count as `changed`.
         blocked: the `unchanged` rows that a conflict, a kept query or one of `counters` left so.
+        equivalent_restore: for a dry run, as long as nobody writes to the table.
         written_values: for a dry run, the most frequent ones of each field.
         left_out: dropped table -> skipped rows.
         fields, returned: for a dry run, field -> rows that would change, and samples.
@@ -146,6 +154,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     partly_skipped: dict[str, int] = {}
     writes_before: UnselectedWrites | UnsetType = UNSET
     writes_after: UnselectedWrites | UnsetType = UNSET
+    equivalent_restore: EquivalentRestore | UnsetType = UNSET
     written_values: list[WrittenValue] = []
     left_out: dict[str, int] = {}
     fields: dict[str, int] = {}

@@ -31,12 +31,13 @@ from rewinddb.backup.service.table_successors import readable_uuids, successors,
 from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
+from rewinddb.backup.service.undo.equivalent_restore import cheaper_undo_advice, equivalent_restore
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
 from rewinddb.backup.service.undo.unselected import unselected_warnings
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError
+from rewinddb.model.errors import BadSetting, NoScratchSpace, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.keys import primary_key_bytes
@@ -54,7 +55,12 @@ from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 log = logging.getLogger("rewinddb.backup")
 
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
-PHASES: Final = {"log": "finding the queries", "similar": "finding similar writes", "rows": "reading the rows"}
+PHASES: Final = {
+    "log": "finding the queries",
+    "similar": "finding similar writes",
+    "others": "finding later writes",
+    "rows": "reading the rows",
+}
 """The worker's phases and their descriptions, in order."""
 
 MAX_VAULT_SEARCH_S: Final = 30  # for which a repair may wait for a vault that it does not need
@@ -143,6 +149,7 @@ class UndoRunner:
 
         receiver: RowReceiver[None] = RowReceiver(ports, job, scratch, on_progress=on_progress)
         request = _worker_request(row, ports.data.catalog, source, scratch, ports.data.transactions.limits.rows)
+        restore = None
         try:
             found = await receiver.start(request, TargetsFound)
 
@@ -155,11 +162,13 @@ class UndoRunner:
                         check_table_permissions(catalog, row.requested_by, table, str(written.name), row.into is None)
 
             def on_rows(rows: int) -> None:
-                job.row = replace(job.row, phase="undoing")
+                job.row = replace(job.row, phase="previewing" if row.dry_run else "undoing")
                 job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, 0)
 
             check()
             _check_filter(row, found, request.successors, ports.data.catalog)
+            restore = equivalent_restore(row, found, ports.data.catalog, ports.data.count)
+            job.row = replace(job.row, equivalent_restore=restore if restore and row.dry_run else UNSET)
             found = await self._with_older_writes(job, found)
             job.row = _with_findings(job.row, found, ports.data.catalog)
             if found.changes:
@@ -176,7 +185,13 @@ class UndoRunner:
                         conflicts=conflicts,
                     )
                     await receiver.write(undo.run)
+                    if later.written_tables:
+                        job.row = replace(job.row, equivalent_restore=UNSET)
             await receiver.result()
+        except WorkerFailed as error:
+            if error.kind == NoScratchSpace.__name__:
+                error.hint = f"{error.hint} {cheaper_undo_advice(restore)}"
+            raise
         finally:
             await receiver.close()
 

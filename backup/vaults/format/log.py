@@ -51,8 +51,11 @@ class Log(ABC):
         """Yields by file, in order, the filters with query summaries of about these entries. They may lack hashes."""
         return iter(())
 
-    def erased_keys(self, table_id: int, log_index: int) -> Collection[bytes] | None:
-        """Returns the keys that may be hidden from an entry on, though summaries count them. None means any."""
+    def erased_hashes(self, table_id: int, log_index: int) -> Collection[int] | None:
+        """Returns the `key_hash` of the keys that may be hidden from an entry on, though summaries count them.
+
+        None means any key.
+        """
         return ()
 
     def steps(self, first: int, last: int) -> Iterator[ReplayStep]:

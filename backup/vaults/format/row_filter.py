@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import accumulate
 from typing import Final, Generic, NamedTuple, TypeVar
 
@@ -64,9 +64,13 @@ def rows_of(
         return RowFilter(lambda run: not tables.isdisjoint(run.tables), within=within)
     hashes = {key_hash(table_id, key) for table_id in tables for key in keys}
     searched = SearchedKeys(_key_pattern(keys), hashes) if 0 < len(keys) <= MAX_SEARCHED_KEYS else None
-    return RowFilter(
-        lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes), within=within, keys=searched
-    )
+    return replace(hashed_rows_of(tables, hashes), within=within, keys=searched)
+
+
+def hashed_rows_of(table_ids: Collection[int], hashes: Collection[int]) -> RowFilter:
+    """Selects the writes to some tables whose `key_hash` is one of these."""
+    tables = frozenset(table_ids)
+    return RowFilter(lambda run: not tables.isdisjoint(run.tables) and run.has_any(hashes))
 
 
 def payload_test(keys: Collection[bytes] | None, *, with_erased: bool = False) -> Callable[[bytes], object]:

@@ -212,6 +212,11 @@ export interface DropRow {
   uuid: string;
 }
 
+export interface EquivalentRestore {
+  table: string;
+  to: string;
+}
+
 export interface ErasedTable {
   table: string;
   is_copy: boolean;
@@ -1012,6 +1017,7 @@ export interface UndoJob {
   partly_skipped: Record<string, number>;
   writes_before?: UnselectedWrites;
   writes_after?: UnselectedWrites;
+  equivalent_restore?: EquivalentRestore;
   written_values: WrittenValue[];
   left_out: Record<string, number>;
   fields: Record<string, number>;

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import shutil
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,7 +17,6 @@ from rewinddb.backup.recovery.checks.verify import (
     MANIFEST,
     MAX_PROBLEMS,
     ROWS,
-    SPARE_BYTES,
     VerifyReport,
     check_free_space,
     compare_with_manifest,
@@ -33,6 +30,7 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.random_history import CLUSTER
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, put_row
 from tests.backup.vault_kit import OfflineVault
+from tests.disk_kit import leave_free_bytes, leave_spare_bytes
 
 
 @pytest.fixture
@@ -173,14 +171,13 @@ def test_all_differences_from_a_manifest_are_reported(past: ScriptedHistory) -> 
 def test_rebuild_needs_spare_space(
     past: ScriptedHistory, scratch: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    free = {tmp_path: (500 << 20) + SPARE_BYTES}
-    monkeypatch.setattr(shutil, "disk_usage", lambda place: SimpleNamespace(free=free[place]))
+    leave_spare_bytes(monkeypatch, 501 << 20)
     check_free_space(scratch, 400 << 20)
-    with pytest.raises(DiskFull, match=r"^\S+ has 79\d\.\d MB free; .* needs about 79\d\.\d MB"):
+    with pytest.raises(DiskFull, match=r"needs about 529\.5 MB .* only 525\.3 MB.* another machine"):
         check_free_space(scratch, 404 << 20)
     past.image(2)
     past.ship()
-    free[tmp_path] = SPARE_BYTES
+    leave_free_bytes(monkeypatch, 0)
     with pytest.raises(DiskFull):
         drill(past.vault, scratch, ignore_progress)
     with pytest.raises(DiskFull):

@@ -15,10 +15,11 @@ from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.vaults.format.access import VaultRef, stored_access
+from rewinddb.backup.vaults.format.key_filters import key_hash
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem
-from rewinddb.model.erasure import Erasure, KeyDigests
+from rewinddb.model.erasure import ErasedTable, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery, catalog_mark
@@ -126,11 +127,15 @@ class RandomTraffic(ScriptedHistory):
         self.later_ms += by_ms
 
     def _erase(self) -> None:
-        """The entry of an erasure has only the keys of rows that still existed."""
+        """The entry of an erasure has only the keys of rows that still existed. Earlier releases list no hashes."""
         table_id, numbers = min(self.tables.values()), self.rng.sample(range(KEYS), 2)
         log_index = self.write(*(delete_row(table_id, number) for number in numbers[: self.rng.choice((1, 2, 2))]))
         keys, tables = KeyDigests.of("secret", map(primary_key_bytes, numbers)), ((table_id, f"t{table_id}"),)
-        self.erasures.append(Erasure(id="e", name="", cluster_id="", log_index=log_index, tables=tables, keys=keys))
+        hashes = tuple(key_hash(table_id, primary_key_bytes(number)) for number in numbers)
+        hashed = (ErasedTable(table_id=table_id, key_hashes=hashes, is_cleared=False),) * self.rng.choice((0, 1, 1))
+        self.erasures.append(
+            Erasure(id="e", name="", cluster_id="", log_index=log_index, tables=tables, keys=keys, hashed=hashed)
+        )
 
     def store_with(self, *, has_vault: bool) -> HistorySource:
         """With a vault, the local log has only the last third."""

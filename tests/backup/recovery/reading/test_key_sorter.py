@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 
 import pytest
 
 from rewinddb.backup.recovery.reading import key_sorter
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
+from rewinddb.model.errors import NoScratchSpace
+from tests.disk_kit import leave_free_bytes
 
 
 @pytest.mark.parametrize(("key_bytes", "row_bytes"), [(1, 0), (1000, 0), (1, 1000)])
@@ -27,3 +30,16 @@ def test_run_is_spilled_when_memory_is_full(
     found = [(table_id, key, item[3], item[5]) for table_id, key, items in sorter.rows() for item in items]
     assert found == sorted(added, key=lambda version: version[:2])
     assert len(list(tmp_path.iterdir())) == 2
+
+
+def test_error_has_the_space_that_all_items_need(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The rows compress to a quarter, and the disk fills after half of them."""
+    sorter, rng = KeySorter(tmp_path, 100_000), random.Random(1)
+    for number in range(100):
+        if number == 50:
+            assert 100_000 < sum(file.stat().st_size for file in tmp_path.iterdir()) < 130_000
+            leave_free_bytes(monkeypatch, 0)
+        sorter.add((1, b"%d" % number, number, rng.randbytes(2500) * 4, 1, True))
+    with pytest.raises(NoScratchSpace, match=r"needs about 25\d\.\d KB"):
+        next(sorter.rows())
+    assert list(tmp_path.iterdir()) == []

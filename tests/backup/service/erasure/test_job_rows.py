@@ -31,7 +31,8 @@ COMMON = """id name state percent rows bytes rows_per_s requested requested_by r
 HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked
-        skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source""",
+        skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source
+        equivalent_restore""",
     RestoreJob: """to vault image history databases renames db_prefix db_suffix table_prefix table_suffix replace plan
         restored moment not_in_step lines effects""",
 }

@@ -2,18 +2,26 @@
 
 import pytest
 from msgspec.structs import replace
-from twisted.internet.defer import Deferred, maybeDeferred, succeed
+from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
 
 from rewinddb.backup.service.time_travel.cache import BUSY_S, IDLE_S, MAX_OPEN_POINTS, TimeTravelCache
-from rewinddb.backup.service.time_travel.rebuild_jobs import PastCatalog, PastStorage, ReadCatalog, RebuildTable
+from rewinddb.backup.service.time_travel.rebuild_jobs import (
+    FindRows,
+    PastCatalog,
+    PastStorage,
+    ReadCatalog,
+    RebuildTable,
+)
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind, encode
-from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.model.errors import NoScratchSpace, ReqlOpFailedError, ReqlResourceLimitError, RewindError
 from rewinddb.operating_system.os_calls import remove_tree
+from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
+from tests.disk_kit import leave_spare_bytes
 
 TABLE = [
     (int(Kind.CREATE_DATABASE), "d", "db"),
@@ -35,7 +43,7 @@ class Fibers:
         deferred.addBoth(found.append)
         if not found:
             raise TimeoutError
-        if isinstance(found[0], Exception | str | PastCatalog | None):
+        if isinstance(found[0], Exception | str | PastCatalog | dict | None):
             return found[0]
         found[0].raiseException()
 
@@ -60,6 +68,8 @@ class Past:
         self.requests = []
         self.held = None
         self.error = None
+        self.rebuild_costs = {}
+        self.has_room = True
 
     async def wait_until_readable(self, log_index):
         pass
@@ -72,7 +82,12 @@ class Past:
             self.held.append(Deferred())
             return self.held[-1]
         if isinstance(request, ReadCatalog):
-            return succeed(catalog_at(int(request.to.removeprefix("index:")) if "index:" in request.to else 5))
+            catalog = catalog_at(int(request.to.removeprefix("index:")) if "index:" in request.to else 5)
+            return succeed(replace(catalog, rebuild_costs=self.rebuild_costs))
+        if isinstance(request, FindRows):
+            return succeed([b"1" if key == b"a" else None for key in request.keys[:2]])  # as if they were large
+        if not self.has_room:
+            return fail(WorkerFailed("The disk is too small.", kind=NoScratchSpace.__name__))
         machine = Machine(RocksEngine(request.folder, RocksSettings(cache_bytes=1 << 20)))
         machine.apply([(1, encode([*TABLE, (PUT_ROW, 7, b"a", b"1")], 0))])
         machine.close()
@@ -125,6 +140,30 @@ def test_table_is_rebuilt_once_on_first_read(bench, tmp_path):
     assert list(tmp_path.iterdir()) == []
     with pytest.raises(ReqlOpFailedError, match="closed"):
         data.get(7, b"a")
+
+
+@pytest.mark.parametrize("has_room", [True, False])
+def test_rows_are_looked_up_until_a_rebuild_is_cheaper(bench, has_room):
+    bench.past.rebuild_costs, bench.past.has_room = {7: 7000}, has_room
+    data = bench.data("index:5")
+    assert data.get_many(7, [b"x", b"a", b"y", b"a"]) == [None, b"1", None, b"1"]
+    assert (data.get(7, b"a"), data.get(7, b"x"), data.get(7, b"b")) == (b"1", None, None)
+    assert [type(request) for request in bench.past.requests] == [ReadCatalog, FindRows, FindRows, FindRows]
+    assert (data.get(7, b"c"), data.get(7, b"d")) == (None, None)
+    later = [RebuildTable] if has_room else [RebuildTable, FindRows, FindRows]
+    assert [type(request) for request in bench.past.requests[4:]] == later
+    bench.cache.evict_all()
+    with pytest.raises(ReqlOpFailedError, match="closed"):
+        data.get(7, b"a")
+
+
+def test_idle_copy_is_deleted_when_the_server_needs_its_space(bench, monkeypatch):
+    bench.data("index:5").count(7)
+    bench.now_s += 2 * BUSY_S
+    for spare_bytes, removed in ((1, []), (0, ["past-1"])):
+        leave_spare_bytes(monkeypatch, spare_bytes)
+        bench.cache.tick()
+        assert bench.removed == removed
 
 
 def test_reads_keep_point_open(bench):

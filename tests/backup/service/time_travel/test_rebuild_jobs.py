@@ -10,11 +10,12 @@ from twisted.internet.defer import succeed
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.backup.service.time_travel import rebuild_jobs
+from rewinddb.backup.service.time_travel.lookups import RowLookups
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, open_storage
 from rewinddb.backup.vaults.format.access import access_for_url
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
-from rewinddb.model.errors import NoSpace
+from rewinddb.model.errors import NoScratchSpace
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.jobs.pipe import NullPipe
 from rewinddb.storage.machine import Machine
@@ -31,6 +32,7 @@ from tests.backup.scripted_history import (
     put_row,
 )
 from tests.backup.vault_kit import OfflineVault
+from tests.disk_kit import leave_free_bytes
 from tests.platforms import open_in
 from tests.storage.scans import index_entries
 
@@ -63,7 +65,7 @@ def point_in_time(job, folder, sources=()):
             shutil.rmtree(request.previous.folder)
         return succeed(None)
 
-    rows = PointInTimeRows(catalog, reported["log_index"], Fibers(), add_table, lambda: None)
+    rows = PointInTimeRows(catalog, reported["log_index"], Fibers(), add_table, RowLookups(None, {}), lambda: None)
     return rows, made
 
 
@@ -196,21 +198,17 @@ def test_rebuild_is_refused_without_free_space(tmp_path, monkeypatch):
     [table_id, *_] = history.model.tables
     folder = tmp_path / "copy"
     job = {"to": "latest", "now_ms": 0, "vault": access_for_url(f"file://{tmp_path}/vault").as_plain()}
-    monkeypatch.setattr(rebuild_jobs.shutil, "disk_usage", lambda place: SimpleNamespace(free=100))
-    with pytest.raises(NoSpace, match="B are free"):
+    leave_free_bytes(monkeypatch, 100)
+    with pytest.raises(NoScratchSpace, match=r"A past copy of .* needs about .* `get_all`"):
         rebuild_table({**job, "table_id": table_id, "folder": str(folder)})
     assert not folder.exists()
     history.close()
 
 
-def test_size_estimate_covers_only_the_table(tmp_path):
-    """Other tables in the base backup do not count. Twice the estimate must be free."""
+def test_size_estimate_covers_only_the_table():
+    """Other tables in the base backup do not count."""
     block = lambda size: SimpleNamespace(uuid=f"u{size}", row_bytes=size)  # noqa: E731
     plan = SimpleNamespace(image=SimpleNamespace(tables=[block(5), block(7_000_000), block(90_000_000)]), replays=())
     source = SimpleNamespace(plan=plan)
     scan, table = SimpleNamespace(touched={}), SimpleNamespace(uuid="u7000000", table_id=1)
     assert rebuild_jobs.estimate_table_bytes(source, scan, table) == 7_000_000
-    free = shutil.disk_usage(tmp_path).free
-    rebuild_jobs.check_free_space(tmp_path, "shop.orders", free // 4)
-    with pytest.raises(NoSpace, match=r"shop\.orders"):
-        rebuild_jobs.check_free_space(tmp_path, "shop.orders", free // 4 * 3)

@@ -1,0 +1,110 @@
+"""The disk space that the scratch files of all jobs share: whatever is free beyond the server's margin.
+
+Invariant: a job fails before its scratch files make the server refuse writes. The file system does the accounting, so
+jobs in different processes need not know of each other.
+
+A job that knows its size calls `require_room` first. One that writes its own files calls it as they grow. The others
+leave their files to the storage engine, and `ScratchGuard` checks them whenever the worker reports progress.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from tempfile import gettempdir
+from typing import Final
+
+from rewinddb.model.errors import NoScratchSpace
+from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.os_calls import wall_seconds
+from rewinddb.server.data.disk_space import disk_usage, margin_bytes, reserved_bytes, spare_bytes
+
+SMALL_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that small repairs work on a full disk
+BLOCK_BYTES: Final = 512  # the unit of `st_blocks`
+DELETION_S: Final = 5.0
+SCRATCH_DIR: Final = "backup"  # in the data directory
+FREE_SPACE_HINT: Final = "Free some space, or enlarge the disk."
+
+
+def has_room(folder: Path | None, size: int, used: int = 0) -> bool:
+    """Whether a job may add `size` bytes to the `used` ones in `folder`, which is None for the temporary directory."""
+    existing = _existing(folder)
+    return size < spare_bytes(existing) or size + used <= disk_usage(existing)[0] // SMALL_DIVISOR
+
+
+def require_room(folder: Path | None, task: str, size: int, used: int = 0) -> None:
+    """Raises NoScratchSpace unless `has_room`. `task` is the subject of the message."""
+    if not has_room(folder, size, used):
+        raise shortage(folder, task, size + used, used)
+
+
+def shortage(folder: Path | None, task: str, needed: int, used: int = 0) -> NoScratchSpace:
+    """Returns the error for a job that needs this much in all, and that will free the `used` bytes."""
+    existing = _existing(folder)
+    return NoScratchSpace(
+        f"{task} needs about {format_size(needed)} of scratch space, but the disk of {existing} can spare only "
+        f"{format_size(spare_bytes(existing, used))}.",
+        FREE_SPACE_HINT,
+    )
+
+
+@contextmanager
+def suggesting_cheaper_way(advice: str) -> Iterator[None]:
+    """Adds a way that needs less space to a NoScratchSpace error."""
+    try:
+        yield
+    except NoScratchSpace as error:
+        error.hint = f"{FREE_SPACE_HINT} {advice}"
+        raise
+
+
+class ScratchGuard:
+    """Stops a job whose directory has outgrown the budget. Listing the directory is left until the disk is short."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def check(self, done: int, total: int) -> None:
+        """`done` of `total` is the progress of the phase that is writing, from which its need is extrapolated."""
+        if not spare_bytes(_existing(self._folder)) and not has_room(self._folder, 0, used := _own_bytes(self._folder)):
+            raise shortage(self._folder, "The job", used * max(total, done) // done if done else used, used)
+
+
+def usage_without_scratch(data_dir: Path, low_bytes: int) -> tuple[int, int]:
+    """Returns `disk_usage` for deciding on the history. Below `low_bytes`, scratch files count as free space.
+
+    Otherwise the preview of an undo would evict the very history that the undo needs. Once other files have taken half
+    of the margin that scratch files leave, the shortage is real.
+    """
+    free_bytes, disk_bytes = disk_usage(data_dir)
+    if (reserved_bytes(disk_bytes) + margin_bytes(disk_bytes)) // 2 <= free_bytes < low_bytes:
+        free_bytes += _own_bytes(data_dir / SCRATCH_DIR)
+        if _has_just_changed(data_dir / SCRATCH_DIR):  # a deleted file loses its name before its space is free
+            free_bytes = max(free_bytes, low_bytes)
+    return free_bytes, disk_bytes
+
+
+def _has_just_changed(folder: Path) -> bool:
+    for parent, _, _ in os.walk(folder):
+        with suppress(FileNotFoundError):
+            if abs(wall_seconds() - Path(parent).stat().st_mtime) < DELETION_S:
+                return True
+    return False
+
+
+def _existing(folder: Path | None) -> Path:
+    path = Path(gettempdir()) if folder is None else folder.absolute()
+    return next(filter(Path.exists, (path, *path.parents)))
+
+
+def _own_bytes(folder: Path) -> int:
+    """Returns the size of the files in a tree, except those that it shares with a checkpoint."""
+    size = 0
+    for parent, _, names in os.walk(folder):
+        for name in names:
+            with suppress(FileNotFoundError):
+                status = Path(parent, name).stat()
+                size += status.st_blocks * BLOCK_BYTES if status.st_nlink == 1 else 0
+    return size
