@@ -5,7 +5,7 @@ Secrets are read from files, never from arguments. The mail password file is on 
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -18,6 +18,11 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.alerts.messages import KINDS
+
+PROXY_WARNING: Final = (
+    "This server is a proxy. Queries that it passes on to the RethinkDB cluster are not reported as destructive, so "
+    "this target gets such reports only after the cutover."
+)
 
 
 @click.group("alerts", cls=SectionedGroup, epilog=EXIT_CODES)
@@ -64,6 +69,8 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "destructive_queries": flags["destructive_queries"] or None,
         }
         client.insert(TARGETS_TABLE, without_none(row))
+        if flags["destructive_queries"] and all(one["server_id"] != client.server_id for one in client.rows("members")):
+            output.warn(PROXY_WARNING)  # the cluster behind the proxy has answered with its own ID
         added = f"alert target {name} added; `{same_server('alerts', 'test', name)}` sends a test message"
         output.done([added], client.row_by_name(TARGETS_TABLE, name))
 

@@ -6,6 +6,7 @@
     accidents       which destructive queries become an alert
     service         which target is notified of what, and when
     messages        the payload for each kind of target
+    splitting       long texts in parts
     delivery        HTTP and SMTP requests
 
 Deliveries are recorded in the log, so that a new leader neither repeats nor omits them.
@@ -14,3 +15,5 @@ Deliveries are recorded in the log, so that a new leader neither repeats nor omi
 from typing import Final
 
 TARGETS_TABLE: Final = "alert_targets"
+DESTRUCTIVE_QUERY: Final = "destructive_query"  # the type of the alerts that report an event instead of an issue
+ALERT_TEST: Final = "alert_test"

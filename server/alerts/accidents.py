@@ -20,7 +20,8 @@ from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import format_time, plural
-from rewinddb.server.alerts.documents import ALERTS, DESTRUCTIVE_QUERY, TARGETS, Alert
+from rewinddb.server.alerts import DESTRUCTIVE_QUERY
+from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
 from rewinddb.server.data.destructive_queries import DAY_MS, DROPPED, FINDINGS, DestructiveQueries, DestructiveQuery
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments

@@ -5,10 +5,13 @@ from __future__ import annotations
 import base64
 import json
 import logging
+import re
 import smtplib
 import ssl
-from collections.abc import Mapping, Sequence
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from http import HTTPStatus
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
@@ -18,8 +21,19 @@ from rewinddb.model.escaping import escape_line
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest
+from rewinddb.server.alerts import ALERT_TEST
 from rewinddb.server.alerts.documents import AlertTarget, Notification
-from rewinddb.server.alerts.messages import MAIL, PAGERDUTY, AlertSource, build_email, web_messages
+from rewinddb.server.alerts.messages import (
+    CHAT_LENGTH,
+    MAIL,
+    PAGERDUTY,
+    SLACK,
+    AlertSource,
+    build_email,
+    chat_messages,
+    web_messages,
+    without_details,
+)
 
 log = logging.getLogger("rewinddb.server")
 
@@ -27,40 +41,110 @@ TIMEOUT_S: Final = 15.0
 MAX_RESPONSE_BYTES: Final = 1 << 20
 MAX_ERROR_LENGTH: Final = 200  # characters shown of an error response
 OK: Final = range(200, 300)
+REFUSED: Final = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
+SHORT_CHAT_LENGTH: Final = 400
+MAX_WAITS: Final = 5
+MAX_WAIT_S: Final = 60.0
 SMTP_PORTS: Final = {"smtp": 25, "smtps": 465}
 SUBMISSION_PORT: Final = 587
 NO_PROXY: Final = "none"
 SMTP_AUTHENTICATED: Final = 235
 SMTP_CONTINUE: Final = 334
 SMTP_PERMANENT: Final = 500  # and above
+SMTP_TOO_LARGE: Final = 552
 
 
 class DeliveryFailed(RewindError):
     """The target did not accept a notification. The error message contains none of the target's secrets.
 
     Attributes:
-        delivered: number of leading alerts that need not be sent again.
+        delivered: the IDs of the alerts that need not be sent again.
         retry_to: the email addresses to retry, if only some recipients failed.
     """
 
-    delivered = 0
+    delivered: Collection[str] = ()
     retry_to: Sequence[str] = ()
 
 
+class MessageRefused(DeliveryFailed):
+    """The target objects to the content of a message. It would refuse that again, but may accept another."""
+
+
+class _RateLimited(DeliveryFailed):
+    wait_s = 1.0
+
+
 def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
-    """Notifies a target of alerts. Blocks. Raises DeliveryFailed."""
-    if target.kind == MAIL:
-        _send_mail(target, source, alerts)
-        return
-    # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped.
-    batches = [[alert] for alert in alerts] if target.kind == PAGERDUTY else [alerts]
-    for delivered, batch in enumerate(batches):
+    """Notifies a target of alerts. Blocks. Raises DeliveryFailed.
+
+    After a refusal, the remaining alerts are sent one by one, so that none of them blocks the others.
+    """
+    delivered: set[str] = set()
+    try:
         try:
+            _send_together(target, source, alerts, delivered)
+        except MessageRefused:
+            _send_separately(target, source, [alert for alert in alerts if alert.id not in delivered], delivered)
+    except DeliveryFailed as error:
+        error.delivered = delivered
+        raise
+
+
+def _send_together(
+    target: AlertTarget,
+    source: AlertSource,
+    alerts: Sequence[Notification],
+    delivered: set[str],
+    chat_length: int = CHAT_LENGTH,
+) -> None:
+    """Adds the ID of each alert to `delivered` as soon as the target has it."""
+    post = partial(_post, ca_file=expand_home(target.tls_ca_file), proxy=proxy_for(target.url, target.proxy))
+    if target.kind == MAIL:
+        _send_mail(target, source, alerts, delivered)
+    elif target.kind == SLACK:
+        for number, message in enumerate(chat_messages(source, alerts, chat_length)):
+            _outlasting_rate_limit(partial(post, target.url, {"text": message.text}), MAX_WAITS if number else 0)
+            delivered.update(message.completes)
+    else:  # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped
+        for batch in [[alert] for alert in alerts] if target.kind == PAGERDUTY else [alerts]:
             for url, document in web_messages(target, source, batch):
-                _post(url, document, expand_home(target.tls_ca_file), proxy_for(url, target.proxy))
-        except DeliveryFailed as error:
-            error.delivered = delivered
-            raise
+                post(url, document)
+            delivered.update(alert.id for alert in batch)
+
+
+def _send_separately(
+    target: AlertTarget, source: AlertSource, alerts: Sequence[Notification], delivered: set[str]
+) -> None:
+    """Sends each alert whole, or else in shorter parts, or else without its details. Raises the last refusal."""
+    refusals: list[MessageRefused] = []
+    for alert in alerts:
+        attempts = [(alert, CHAT_LENGTH), *[(alert, SHORT_CHAT_LENGTH)] * (target.kind == SLACK)]
+        attempts += [(without_details(alert), CHAT_LENGTH)] * (alert.type != ALERT_TEST)
+        for version, chat_length in attempts:
+            try:
+                _send_together(target, source, [version], delivered, chat_length)
+            except MessageRefused as error:
+                refusal = error
+                continue
+            if version is not alert:
+                log.warning(
+                    "%s got only a notice of an alert that it refuses (%s): %s", target.name, refusal, alert.description
+                )
+            break
+        else:
+            refusals.append(refusal)
+    if refusals:
+        raise refusals[-1]
+
+
+def _outlasting_rate_limit(post: Callable[[], None], waits: int) -> None:
+    """A later attempt would begin with the first part of a long message, and meet the limit at the same place."""
+    for _ in range(waits):
+        try:
+            return post()
+        except _RateLimited as error:
+            time.sleep(error.wait_s)
+    return post()
 
 
 def proxy_for(url: str, configured: str) -> str:
@@ -115,10 +199,17 @@ def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
         raise DeliveryFailed(f"The request{' through the proxy' if proxy else ''} failed: {error.message}.") from error
     if response.status not in OK:
         reason = escape_line(" ".join(response.body[:MAX_ERROR_LENGTH].decode("utf-8", "replace").split()))
-        raise DeliveryFailed(f"It responded with status {response.status}{f': {reason}' if reason else '.'}")
+        message = f"It responded with status {response.status}{f': {reason}' if reason else '.'}"
+        if response.status != HTTPStatus.TOO_MANY_REQUESTS:
+            raise (MessageRefused if response.status in REFUSED else DeliveryFailed)(message)
+        limited = _RateLimited(message)
+        for name, value in response.header:
+            if name.lower() == "retry-after" and re.fullmatch(r"\d+(\.\d+)?", value.strip()):
+                limited.wait_s = min(float(value), MAX_WAIT_S)
+        raise limited
 
 
-def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
+def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification], delivered: set[str]) -> None:
     parts = urlsplit(target.url)
     user = unquote(parts.username or "")
     port = parts.port or (SUBMISSION_PORT if user and parts.scheme == "smtp" else SMTP_PORTS[parts.scheme])
@@ -136,17 +227,20 @@ def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notifi
         reason = (
             error.smtp_error.decode("utf-8", "replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
         )
-        raise DeliveryFailed(
+        is_too_large = error.smtp_code == SMTP_TOO_LARGE  # a server that knows the size says so before it gets the text
+        is_of_content = isinstance(error, smtplib.SMTPDataError) and error.smtp_code >= SMTP_PERMANENT
+        raise (MessageRefused if is_too_large or is_of_content else DeliveryFailed)(
             f"The mail server responded with {error.smtp_code}: {escape_line(str(reason))[:MAX_ERROR_LENGTH]}"
         ) from error
     except smtplib.SMTPRecipientsRefused as error:
         raise _refusal(error.recipients) from error
     except (smtplib.SMTPException, OSError, ValueError) as error:
         raise DeliveryFailed(f"The mail was not sent: {escape_line(str(error)) or type(error).__name__}.") from error
+    retry_to = [address for address, (code, _) in refused.items() if code < SMTP_PERMANENT]
+    delivered.update(() if retry_to else (alert.id for alert in alerts))
     if refused:
         failure = _refusal(refused)
-        failure.retry_to = [address for address, (code, _) in refused.items() if code < SMTP_PERMANENT]
-        failure.delivered = 0 if failure.retry_to else len(alerts)
+        failure.retry_to = retry_to
         raise failure
 
 

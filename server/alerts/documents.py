@@ -10,8 +10,6 @@ from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.jobs.documents import Timestamp
 
-DESTRUCTIVE_QUERY: Final = "destructive_query"  # the type of the alerts that report an event instead of an issue
-
 
 class AlertTarget(Document, frozen=True, kw_only=True):
     """A receiver of notifications. The fields are those of `rethinkdb.alert_targets`."""

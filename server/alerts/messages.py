@@ -10,12 +10,14 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.message import EmailMessage
 from email.utils import format_datetime, make_msgid
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import format_time
+from rewinddb.server.alerts import DESTRUCTIVE_QUERY
+from rewinddb.server.alerts.splitting import length_of, split_text
 
 if TYPE_CHECKING:  # the command line imports this module, and does not need Twisted
     from rewinddb.server.alerts.documents import AlertTarget, Notification
@@ -36,6 +38,8 @@ ALERTMANAGER_TTL: Final = timedelta(days=1)
 MAX_LISTED: Final = 20  # maximum alerts listed in a Slack message or email
 SUBJECT_LENGTH: Final = 150
 SUMMARY_LENGTH: Final = 1024  # PagerDuty's limit
+CHAT_LENGTH: Final = 2000  # Discord's limit. Rocket.Chat's is 5,000 by default, and Slack and Mattermost accept more
+MAX_SERVER_LENGTH: Final = 100  # of its name, which begins each line of a chat message
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +71,8 @@ def _format_utc(ms: int) -> str:
 
 
 def web_messages(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> Iterator[tuple[str, Any]]:
-    """Yields (URL, JSON body) for each request that notifies a target of these alerts."""
-    if target.kind == SLACK:
-        yield target.url, {"text": slack_text(source, alerts)}
-    elif target.kind == PAGERDUTY:
+    """Yields (URL, JSON body) for each request about these alerts. For Slack, see `chat_messages`."""
+    if target.kind == PAGERDUTY:
         for alert in alerts:
             for event in pagerduty_events(target.routing_key, source, alert):
                 yield target.url, event
@@ -90,15 +92,44 @@ def _webhook_alert(alert: Notification) -> Json:
     }
 
 
-def slack_text(source: AlertSource, alerts: Sequence[Notification]) -> str:
-    """Formats a message for Slack and compatible services, such as Mattermost, Rocket.Chat and Discord."""
-    lines = []
-    for alert in alerts[:MAX_LISTED]:
+class ChatMessage(NamedTuple):
+    """`completes` has the IDs of the alerts of which this is the last part."""
+
+    text: str
+    completes: list[str]
+
+
+def chat_messages(source: AlertSource, alerts: Sequence[Notification], limit: int = CHAT_LENGTH) -> list[ChatMessage]:
+    """Formats messages for Slack and compatible services, such as Mattermost, Rocket.Chat and Discord."""
+    listed, lines = _listed(alerts), []
+    for alert in listed:
         icon = ":red_circle:" if alert.critical else ":warning:"
         if alert.until_ms is not None:
             icon = ":white_check_mark:"
-        lines.append(f"{icon} *{_escaped(source.server)}* {_escaped(_headline(alert))}")
-    return "\n".join([*lines, *_overflow_line(alerts)])
+        prefix = f"{icon} *{_escaped(source.server[:MAX_SERVER_LENGTH])}* "
+        *parts, last = split_text(_escaped(_headline(alert)), max(limit - length_of(prefix), MAX_SERVER_LENGTH))
+        lines += [*(ChatMessage(prefix + part, []) for part in parts), ChatMessage(prefix + last, [alert.id])]
+    lines += [ChatMessage(line, [one.id for one in alerts if one not in listed]) for line in _overflow_line(alerts)]
+    messages = lines[:1]
+    for line in lines[1:]:
+        if length_of(text := f"{messages[-1].text}\n{line.text}") <= limit:
+            messages[-1] = ChatMessage(text, messages[-1].completes + line.completes)
+        else:
+            messages.append(line)
+    return messages
+
+
+def _listed(alerts: Sequence[Notification]) -> list[Notification]:
+    """Reports of destructive queries are never left out, because `rewinddb status` does not have them."""
+    return [alert for at, alert in enumerate(alerts) if at < MAX_LISTED or alert.type == DESTRUCTIVE_QUERY]
+
+
+def without_details(alert: Notification) -> Notification:
+    """Returns a short substitute for an alert whose text a target refuses."""
+    where = "The leader's log" if alert.type == DESTRUCTIVE_QUERY else "`rewinddb status`"
+    return replace(
+        alert, description=f"This target refused an alert of the type {alert.type}. {where} has it.", info={}
+    )
 
 
 def _escaped(text: str) -> str:
@@ -106,9 +137,8 @@ def _escaped(text: str) -> str:
 
 
 def _overflow_line(alerts: Sequence[Notification]) -> list[str]:
-    return (
-        [f"and {len(alerts) - MAX_LISTED} more: `rewinddb status` lists all issues"] if len(alerts) > MAX_LISTED else []
-    )
+    omitted = len(alerts) - len(_listed(alerts))
+    return [f"and {omitted} more: `rewinddb status` lists all issues"] if omitted else []
 
 
 def pagerduty_events(routing_key: str, source: AlertSource, alert: Notification) -> Iterator[Json]:
@@ -118,7 +148,7 @@ def pagerduty_events(routing_key: str, source: AlertSource, alert: Notification)
     """
     event = {"routing_key": routing_key, "dedup_key": f"{_cluster_of(source, alert)} {alert.id}"}
     payload = {
-        "summary": _summary(alert)[:SUMMARY_LENGTH],
+        "summary": next(split_text(_summary(alert), SUMMARY_LENGTH)),
         "source": source.server,
         "severity": _severity(alert),
         "timestamp": format_time(alert.since_ms),
@@ -160,7 +190,7 @@ def _alertmanager_alert(source: AlertSource, alert: Notification) -> Json:
         },
         "annotations": {"summary": _summary(alert), "description": alert.description},
         "startsAt": format_time(alert.since_ms),
-        "endsAt": expires.isoformat() if alert.until_ms is None else format_time(alert.until_ms),
+        "endsAt": expires.isoformat() if alert.until_ms is None else format_time(max(alert.until_ms, alert.since_ms)),
     }
 
 
@@ -175,7 +205,7 @@ def build_email(target: AlertTarget, source: AlertSource, alerts: Sequence[Notif
     message["Date"] = format_datetime(datetime.now(UTC))
     message["Message-ID"] = make_msgid(domain=target.mail_from.rpartition("@")[2] or None)
     message["Auto-Submitted"] = "auto-generated"
-    parts = [_paragraph(alert) for alert in alerts[:MAX_LISTED]]
+    parts = [_paragraph(alert) for alert in _listed(alerts)]
     end = f"Server {source.server} of the RewindDB cluster {source.cluster_id}. `rewinddb status` lists its issues."
     message.set_content("\n\n".join([*parts, *_overflow_line(alerts), "-- \n" + end]) + "\n")
     return message

@@ -1,13 +1,14 @@
 """Notifies targets of alerts. The leader does it; without a leader, one of the remaining servers does.
 
 A notification is recorded after the target has accepted it, and each target has one request in flight at a time. So an
-unreachable target gets everything later, and a duplicate is sent only if the server fails between the two steps.
+unreachable target gets everything later, and a duplicate is sent only if the leader fails, stops or steps down
+between the two steps.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Protocol
 from uuid import uuid4
@@ -20,10 +21,10 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import RewindError
 from rewinddb.model.issue import Issue
-from rewinddb.server.alerts.delivery import DeliveryFailed
+from rewinddb.server.alerts import ALERT_TEST, DESTRUCTIVE_QUERY
+from rewinddb.server.alerts.delivery import DeliveryFailed, MessageRefused
 from rewinddb.server.alerts.documents import (
     ALERTS,
-    DESTRUCTIVE_QUERY,
     RESOLVED,
     Alert,
     AlertTarget,
@@ -148,6 +149,8 @@ class _Delivery:
     """States that the target has received but the store has not yet recorded, by alert ID."""
     retry: tuple[dict[str, str], Sequence[str]] | None = None
     """(states by alert ID, the email recipients who still lack that message)."""
+    refused: Collection[str] = ()
+    """The alerts whose content the target has refused. Their backoff does not delay a new alert."""
 
 
 class AlertService:
@@ -223,7 +226,7 @@ class AlertService:
         needs_resolution = target.kind in (PAGERDUTY, ALERTMANAGER)
         alert = Notification(
             id=str(uuid4()),
-            type="alert_test",
+            type=ALERT_TEST,
             critical=False,
             description=f"This is a test of the alert target {name}. Nothing is wrong.",
             info={"target": name},
@@ -262,10 +265,14 @@ class AlertService:
             delivery.task.make_due()
             delivery.backoff.reset()
             delivery.error, delivery.retry = "", None
-        if not delivery.task.is_due:
+        if not delivery.task.is_due and (not delivery.refused or delivery.task.is_running):
             return
         alerts, critical_only = self._store.alerts(), target.critical_only
         pending = undelivered(alerts, name, critical_only)
+        if not delivery.task.is_due and all(alert.id in delivery.refused for alert in pending):
+            return
+        delivery.refused = ()
+        delivery.task.make_due()
         states = {alert.id: state_for(alert, critical_only) for alert in pending}
         unsent = {key: state for key, state in states.items() if delivery.unwritten.get(key) != state}
         repeated = []
@@ -333,7 +340,8 @@ class AlertService:
         if isinstance(error, DeliveryFailed) and error.retry_to:
             delivery.retry = (states, error.retry_to)
         elif isinstance(error, DeliveryFailed) and error.delivered:
-            self._mark_delivered(delivery, dict(list(states.items())[: error.delivered]))
+            self._mark_delivered(delivery, {key: state for key, state in states.items() if key in error.delivered})
+        delivery.refused = states.keys() if isinstance(error, MessageRefused) else ()
         now_s, text = self._seconds(), str(error) or type(error).__name__
         if not delivery.error:
             delivery.failing_since_s = now_s

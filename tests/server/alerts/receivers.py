@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import ssl
 import threading
+from collections.abc import Callable
 from email import message_from_bytes, policy
 from email.message import EmailMessage
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -22,18 +23,25 @@ ANSWER = b"because\n of this"
 
 
 class Web:
-    """Records requests. `answers` are the statuses of the next responses, after which it returns 200."""
+    """Records requests. `answers` are the statuses of the next responses, after which it returns 200.
+
+    A body that `accepts` rejects gets 400.
+    """
 
     def __init__(self, context: ssl.SSLContext | None = None) -> None:
         self.requests: list[tuple[str, dict[str, str], Any]] = []  # path, header, document
         self.answers: list[int] = []
+        self.accepts: Callable[[bytes], bool] = lambda body: True
+        self.accepted: list[Any] = []
         web = self
 
         class Handler(BaseHTTPRequestHandler):
             def do_POST(self) -> None:
                 body = self.rfile.read(int(self.headers["Content-Length"]))
                 web.requests.append((self.path, dict(self.headers), json.loads(body)))
-                self.send_response(web.answers.pop(0) if web.answers else 200)
+                status = web.answers.pop(0) if web.answers else 200 if web.accepts(body) else 400
+                web.accepted += [json.loads(body)] * (status == 200)
+                self.send_response(status)
                 self.send_header("Content-Length", str(len(ANSWER)))
                 self.end_headers()
                 self.wfile.write(ANSWER)
@@ -69,6 +77,8 @@ class _Letter:
     def eomReceived(self) -> defer.Deferred[bytes]:
         message = message_from_bytes(b"\r\n".join(self._lines), policy=policy.default)
         assert isinstance(message, EmailMessage)
+        if "Spam." in message.get_content():
+            return defer.fail(smtp.SMTPServerError(550, "rejected"))
         self._post.mails.append(message)
         return defer.succeed(b"taken")
 

@@ -92,6 +92,49 @@ def test_slack(web):
     assert web.documents[1]["text"].endswith("\nand 5 more: `rewinddb status` lists all issues")
 
 
+REPORT = " ".join(
+    f"Table t{n} was dropped. To restore it, run `rewinddb undrop db.t{n} --drop {n}`." for n in range(90)
+)
+
+
+@pytest.mark.parametrize(("max_bytes", "answers"), [(2050, []), (2050, [200, 429]), (500, [])])
+def test_long_chat_message_arrives_once_in_whole_sentences(web, monkeypatch, max_bytes, answers):
+    monkeypatch.setattr(delivery.time, "sleep", lambda seconds: None)
+    web.answers, web.accepts = list(answers), lambda body: len(body) <= max_bytes
+    notify("slack", web.url, replace(FIRING, description=REPORT))
+    parts = [document["text"].removeprefix(":red_circle: *alpha* ") for document in web.accepted]
+    assert " ".join(parts) == REPORT and all(part.endswith(".") and part.count("`") % 2 == 0 for part in parts)
+
+
+@pytest.mark.parametrize("kind", ["webhook", "slack", "pagerduty", "alertmanager"])
+def test_refused_alert_does_not_block_the_others(web, kind):
+    fields = {"routing_key": "key"} if kind == "pagerduty" else {}
+    alerts = [replace(FIRING, id=word, type=f"type_{word}", description=f"Is {word}.") for word in ("a", "b", "c")]
+    web.accepts = lambda body: b"Is a." not in body
+    notify(kind, web.url, *alerts, **fields)
+    assert all(text in str(web.accepted) for text in ("refused an alert of the type type_a", "Is b.", "Is c."))
+
+    web.accepts = lambda body: b"Is a." not in body and b"type_a" not in body
+    with pytest.raises(DeliveryFailed, match="status 400") as failure:
+        notify(kind, web.url, *alerts, **fields)
+    assert failure.value.delivered == {"b", "c"}
+
+
+@pytest.mark.slow
+@in_thread
+def test_refused_mail_does_not_block_the_others(post):
+    box, port = post()
+    notify("mail", f"smtp://127.0.0.1:{port}", replace(FIRING, description="Spam."), RESOLVED, to=["a@example.com"])
+    assert ["refused an alert" in mail.get_content() for mail in box.mails] == [True, False]
+
+
+def test_pagerduty_summary_ends_with_a_sentence(web):
+    notify("pagerduty", web.url, replace(FIRING, description=REPORT), routing_key="key")
+    payload = web.documents[0]["payload"]
+    assert 950 < len(payload["summary"]) <= 1024 and payload["summary"].endswith(".")
+    assert payload["custom_details"]["description"] == REPORT
+
+
 def test_pagerduty_uses_one_key_per_alert(web):
     notify("pagerduty", web.url, FIRING, RESOLVED, replace(RESOLVED, id="a3", is_new=True), routing_key="k")
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
@@ -244,10 +287,10 @@ def test_only_deferred_recipients_are_retried(post):
     box, port = post()
     with pytest.raises(DeliveryFailed, match=r"nobody@example\.com \(550") as failure:
         notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "nobody@example.com"])
-    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (1, 2, [])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (1, {"a1", "a2"}, [])
     with pytest.raises(DeliveryFailed) as failure:
         notify("mail", f"smtp://127.0.0.1:{port}", to=["a@example.com", "later@example.com", "nobody@example.com"])
-    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (2, 0, ["later@example.com"])
+    assert (len(box.mails), failure.value.delivered, failure.value.retry_to) == (2, set(), ["later@example.com"])
 
 
 def tls_options(certificate, key):
