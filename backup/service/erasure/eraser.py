@@ -143,11 +143,15 @@ class Eraser:
             graph = TableGraph(past.records(catalog), catalog)
             planned, cluster_id = plan(graph), server.directory.identity.cluster_id
             rows = dict.fromkeys(row for one in planned for row in one.rows if row[0] in graph.live)
+            purged: set[int] = set()  # a purge also removes the bytes of all earlier erasures
+            if job is not None and job.row.purge:
+                purged.update(table_id for one in ERASURE_LIST.all(catalog).values() for table_id, _ in one.tables)
+                purged.update(table_id for one in planned for table_id in one.coverage.covered)
             return [
                 *(DeleteRow(*row) for row in rows if server.replica.get_pending(*row) is not None),
                 *(ERASURE_LIST.put(catalog, one.id, _erasure(graph, one, cluster_id, log_index)) for one in planned),
                 *past.effects(catalog, _without_erased_keys(graph, planned)),
-                *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned]),
+                *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned], purged),
                 *recorded,
             ]
 

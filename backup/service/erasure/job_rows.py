@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final
 
 from msgspec import UNSET
+from msgspec.structs import replace as replace_fields
 
 from rewinddb.backup.service.restore.request import RESTORES
-from rewinddb.backup.service.undo.request import UNDOS, FieldSample
+from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -21,8 +22,15 @@ from rewinddb.server.jobs.queue import ACTIVE
 ERASED: Final = "(erased)"  # in place of a key or value
 
 
-def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord], KeyDigests]]) -> Iterator[Effect]:
-    """Yields the effects that rewrite the jobs. One that has yet to run keeps what selects its rows."""
+def scrub_jobs(
+    catalog: Catalog,
+    erasures: Iterable[tuple[Sequence[TableRecord], KeyDigests]],
+    purged_table_ids: Set[int] = frozenset(),
+) -> Iterator[Effect]:
+    """Yields the effects that rewrite the jobs. One that has yet to run keeps what selects its rows.
+
+    The undos of `purged_table_ids` also lose their query texts and field names, which may hold personal data.
+    """
     named = [(_names(tables), keys) for tables, keys in erasures]
 
     def erased_in(tables: Sequence[str]) -> list[KeyDigests]:
@@ -57,6 +65,8 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord],
             new = replace(new, keys=scrub_keys(undo.keys, tables), done=done)
             if undo.value_json and erased_in(tables):  # it may be an erased row's value, and every sample shows it
                 new = replace(new, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
+            if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):
+                new = _without_texts(new)
         if new != undo:
             yield UNDOS.put(catalog, undo.id, new)
     for restore in RESTORES.all(catalog).values():
@@ -67,6 +77,27 @@ def scrub_jobs(catalog: Catalog, erasures: Iterable[tuple[Sequence[TableRecord],
                 scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, tables))
             if scrubbed != restore:
                 yield RESTORES.put(catalog, restore.id, scrubbed)
+
+
+def _without_texts(undo: UndoJob) -> UndoJob:
+    def merged(by_field: Mapping[str, int]) -> dict[str, int]:
+        return {ERASED: sum(by_field.values())} if by_field else {}
+
+    return replace(
+        undo,
+        taken_back=[replace_fields(query, text=ERASED) for query in undo.taken_back],
+        fields=merged(undo.fields),
+        in_conflict=merged(undo.in_conflict),
+        counters=merged(undo.counters) if undo.counters else UNSET,
+        only_fields=[ERASED] * len(undo.only_fields),
+        ignore_fields=[ERASED] * len(undo.ignore_fields),
+        overwrite=[ERASED] * len(undo.overwrite),
+        delta=[ERASED] * len(undo.delta),
+        returned=[],
+        conflicts=[],
+        written_values=[],
+        warnings=[],
+    )
 
 
 def _names(tables: Sequence[TableRecord]) -> set[str] | None:

@@ -102,6 +102,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
         taken_back, more_queries: the first queries that it reverts, and the number of others.
+        table_ids: the tables that those queries wrote to. Releases up to 0.8.0 do not record them.
         unknown_origin: writes of that period that it leaves alone, because the log does not say whose they are.
         writes_before, writes_after: those of the same shapes, or of a proxied table, outside the selection.
         skipped: `RowHistory.skip_reason` -> rows that stay as they are, and do not count as `unchanged`.
@@ -142,6 +143,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     undo: str | None = None
     taken_back: list[UndoneQuery] = []
     more_queries: int = 0
+    table_ids: list[int] | UnsetType = UNSET
     unknown_origin: int | UnsetType = UNSET
     kept: list[str] = []
     more_kept: int = 0

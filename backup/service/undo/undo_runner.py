@@ -263,6 +263,7 @@ def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> UndoJ
         row,
         taken_back=found.queries,
         more_queries=found.more_queries,
+        table_ids=sorted(found.tables),
         writes_before=found.before,
         writes_after=found.after,
         unknown_origin=unknown or UNSET,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
 from rewinddb.backup.service.restore.request import RESTORES, RestoreJob
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob, WrittenValue
@@ -32,18 +33,18 @@ HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked
         skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source
-        equivalent_restore""",
+        equivalent_restore table_ids""",
     RestoreJob: """to vault image history databases renames db_prefix db_suffix table_prefix table_suffix replace plan
         restored moment not_in_step lines effects""",
 }
 
 
-def after_erasure(kind, state="done", **fields):
+def after_erasure(kind, state="done", purged=frozenset(), **fields):
     catalog, (jobs, required) = Catalog(), (UNDOS, {}) if kind is UndoJob else (RESTORES, {"to": "-1h", "keys": [1]})
     job = kind(id="1", name="job", state=state, requested=Timestamp.at(0), requested_by="admin", **required | fields)
     catalog.apply(jobs.put(catalog, job.id, job))
     table = TableRecord(table_id=1, uuid="u", primary_key="id", is_complete=True, names=(TABLE,))
-    for effect in list(scrub_jobs(catalog, [([table], KeyDigests.of("00", [primary_key_bytes(KEY)]))])):
+    for effect in list(scrub_jobs(catalog, [([table], KeyDigests.of("00", [primary_key_bytes(KEY)]))], purged)):
         catalog.apply(effect)
     return jobs.get(catalog, job.id)
 
@@ -54,6 +55,17 @@ def test_each_field_is_scrubbed_or_harmless(kind):
     for field, value in SCRUBBED[kind].items():
         job = after_erasure(kind, **{field: value})
         assert getattr(job, field) != value and KEY not in repr(job)
+
+
+@pytest.mark.parametrize(
+    ("purged", "more", "is_kept"),
+    [({1}, {"table_ids": [1, 2]}, False), ({1}, {}, False), ({1}, {"table_ids": [2]}, True), (set(), {}, True)],
+)
+def test_purge_removes_the_texts_of_undos_that_may_concern_its_tables(purged, more, is_kept):
+    query = UndoneQuery("7", "", "", "app", "", f"export for {KEY}: update({{{KEY}: ...}})", 1, 1)
+    named = {"fields": {KEY: 2}, "in_conflict": {KEY: 1}, "only_fields": [KEY], "warnings": [f"No field `{KEY}`."]}
+    job = after_erasure(UndoJob, purged=purged, taken_back=[query], **named, **more)
+    assert (KEY in repr(job), job.taken_back[0].query, sum(job.fields.values())) == (is_kept, "7", 2)
 
 
 def test_selected_value_is_also_removed_from_the_samples_of_other_rows():
