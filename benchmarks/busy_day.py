@@ -144,7 +144,7 @@ def _local_share(folder: Path) -> float:
         with path.open("rb") as file:
             first_index = int(path.name, 16)
             while stored := _read_frame(file, first_index):
-                summaries += len(msgspec.msgpack.encode(stored.filter.queries))
+                summaries += len(msgspec.msgpack.encode(stored.filter.summary))
                 log, first_index = log + stored.filter.size, stored.filter.last_index + 1
     return summaries / log
 

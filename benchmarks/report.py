@@ -78,6 +78,7 @@ PARTS: Final = {
     "scale_out": Part(QUERIES, "scale_out", "--tables 3 --seconds 1 --rows 2000 --sizes 1,2 --rounds 1"),
     "conversion": Part(QUERIES, "conversion", "--megabytes 10"),
     "busy_day": Part(BACKUPS, "busy_day", "--entries 200000"),
+    "orm_day": Part(BACKUPS, "orm_day --entries 864000", "--entries 200000"),
     "busy_day_replay": Part(BACKUPS, "busy_day_replay", "--entries 200000"),
     "recovery": Part(
         BACKUPS, "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby", "--sizes 10"

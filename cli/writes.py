@@ -145,12 +145,20 @@ def format_writes(result: Row, width: int | None) -> list[str]:
             lines.append(f"{indent}until {format_end_time(query['time'], query['until'])}")
         if largest := query.get("largest"):
             lines.append(f"{indent}largest query: {largest['query']} ({largest['rows']:,} rows)")
+        if variants := query.get("variants"):
+            counts, until = (
+                _format_counts({**variants, "changes": []}),
+                format_end_time(query["time"], variants["until"]),
+            )
+            lines.append(f"{indent}all variants of this statement: {counts} until {until}")
         for change in _restorable_drops(query):
             lines.append(f"{indent}restore with: {_restore_command(change['bring_back'])}")
             if "bring_back_python" in change:
                 lines.append(f"{indent}or in Python: {change['bring_back_python']}")
     if result["more"]:
         lines.append(f"{result['more']} more: name tables, or give --by, --since, --until or --limit.")
+    if any("variants" in query for query in queries):
+        notes.append("An ID does not cover the variants, which name other fields. --largest and --each list them.")
     if any(not (query["user"] or query["address"] or query["text"]) and query["tables"] for query in queries):
         notes.append("A line with an unknown user is one log entry, which may be part of a query or several queries.")
     return [*lines, *notes]

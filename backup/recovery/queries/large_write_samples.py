@@ -39,8 +39,8 @@ def detect_large_writes(state: LargeWrites, columns: QueryColumns, catalog: Cata
     is_sampled = ~is_single & (may_continue | (rows - new >= MIN_ROWS))
 
     # By origin, a run of single-row queries ends with a pause or with a larger query. Inserts do not matter.
-    order = np.flatnonzero(~is_single | (new == 0))
-    order = order[columns.origin[order].argsort(kind="stable")]
+    order = columns.origin_order()
+    order = order[(~is_single | (new == 0))[order]]
     loops = []
     if len(order):
         times, is_looping, is_first = columns.time_ms[order], is_single[order], differs(columns.origin[order])

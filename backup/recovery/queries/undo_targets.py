@@ -11,7 +11,6 @@ import sys
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -307,8 +306,7 @@ class UndoTargets:
         """Marks the summarized queries that `_matching_ids` may select."""
         undo_filter = self._filter
         if not undo_filter.names:
-            client = undo_filter.user, undo_filter.address
-            is_of_client = columns.has_origin(lambda origin: attribute(origin, *client) is Attribution.MATCH)
+            is_of_client = columns.has_client(undo_filter.user, undo_filter.address)
             return is_of_client & columns.during(undo_filter.from_ms, undo_filter.to_ms)
         began, is_marked = columns.first_entry, columns.began_in([name.entry for name in undo_filter.names])
         for name in self._ranges:
@@ -318,7 +316,10 @@ class UndoTargets:
             known: set[Hashable] = {*origins, *(one.shape for one in origins if name.has_all_addresses)}
             known |= {self._origins[name]} if name in self._origins else set()
             if known and is_covered.any():  # otherwise the origin is in an unsummarized entry
-                is_covered &= columns.has_origin(partial(_is_among, known))
+                shapes = [one for one in known if isinstance(one, tuple) and not isinstance(one, Origin)]
+                is_covered &= columns.has_origin(one for one in known if isinstance(one, Origin)) | columns.has_shape(
+                    shapes
+                )
             is_marked |= is_covered
         return is_marked
 
@@ -526,10 +527,6 @@ class UndoTargets:
         return NotInLog(
             f"Query {name} was not found in the log.", "`rewinddb writes` lists the queries that can be undone."
         )
-
-
-def _is_among(origins_and_shapes: set[Hashable], origin: Origin) -> bool:
-    return origin in origins_and_shapes or origin.shape in origins_and_shapes
 
 
 def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:

@@ -192,7 +192,7 @@ class UnselectedSearch:
 
     def _count_records(self, columns: QueryColumns) -> None:
         """The boundaries are read as entries, so these records are all on one side of each."""
-        columns = columns[columns.has_origin(self._shapes.has_origin)]
+        columns = columns[columns.has_shape(self._shapes.shapes) & columns.has_client(None, self._shapes.address)]
         rows = columns.by_pattern(lambda pattern: pattern.rows(self._shapes.table_ids.__contains__))
         if len(times := columns.time_ms[rows > 0]):
             self._tally(int(columns.log_index[0]), 0).add(int(rows.sum()), int(times.min()), int(times.max()))

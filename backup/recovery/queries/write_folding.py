@@ -9,23 +9,28 @@ Invariant: a folded group has all row writes of its shape in its range, because 
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import nlargest
+from itertools import chain, islice
 from operator import attrgetter, itemgetter
 from typing import Final
 
+from rewinddb.backup.recovery.queries.large_writes import MAX_LOOP_MS, MIN_LOOP_ROWS, MIN_ROWS
 from rewinddb.backup.recovery.queries.write_groups import NO_QUERY, QueryForm, WriteGroup, WriteGrouper
-from rewinddb.model.catalog_changes import CatalogChange
+from rewinddb.backup.recovery.reading.query_scan import total_rows
+from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.origin import Origin, QueryId
 
 MAX_GROUPS: Final = 3
 MIN_LARGEST_ROWS: Final = 20  # a folded group names its largest query from this size on
 MAX_RECENT_QUERIES: Final = 20_000  # whose row counts are kept, in case they write again
 MAX_ADDRESSES: Final = 100_000  # that are counted, in all shapes together
+MAX_OLDER_DROPS: Final = 100  # that are listed beyond the limit
+MAX_OLDER_LARGE: Final = 20
 ANY_ADDRESS: Final = "*"  # in the origin of a folded group
 
-_FOLDABLE: Final = (QueryForm.ONE_ROW, QueryForm.MANY_ROWS)
+FOLDABLE: Final = (QueryForm.ONE_ROW, QueryForm.MANY_ROWS)
 
 
 @dataclass(slots=True)
@@ -89,7 +94,7 @@ class FoldingGrouper(WriteGrouper):
         folded, earlier_rows = shape.folded, self._recent_rows.get(query, 0)
         if folded is None:
             group = super().add(query, origin, form, log_index, time_ms, rows, changes)
-            if shape.groups is None or form not in _FOLDABLE or not origin.user or not origin.text:
+            if shape.groups is None or form not in FOLDABLE or not origin.user or not origin.text:
                 shape.groups = None
                 return group
             self._record_query(shape.totals, query, origin, log_index, earlier_rows + sum(map(sum, rows.values())))
@@ -118,12 +123,55 @@ class FoldingGrouper(WriteGrouper):
         if (shape := self._shapes.get(origin.shape)) is not None:
             self._record_query(shape.totals, query, origin, log_index, rows)
 
-    def is_folded(self, origin: Origin) -> bool:
-        return origin.shape in self._shapes and self._shapes[origin.shape].folded is not None
+    def folded_shapes(self) -> list[tuple[str, str]]:
+        return [key for key, shape in self._shapes.items() if shape.folded is not None]
 
-    def series_key(self, origin: Origin) -> Hashable:
-        is_counted = self.is_folded(origin) and origin.address in self._shapes[origin.shape].totals.addresses
-        return origin.shape if is_counted else origin
+    def count_addresses(self, shape: tuple[str, str], addresses: Iterable[str]) -> None:
+        """Records addresses from which a folded shape has written."""
+        known = self._shapes[shape].totals.addresses
+        self._addresses -= len(known)
+        known.update(islice(addresses, max(MAX_ADDRESSES - self._addresses, 2)))
+        self._addresses += len(known)
+
+    def remove(self, matches: Callable[[tuple[str, str]], bool]) -> list[WriteGroup]:
+        """Takes out the groups of some shapes, except those that have catalog changes or packed rows."""
+        shapes = {key for key, shape in self._shapes.items() if (shape.groups or shape.folded) and matches(key)}
+        groups = list(chain(*self._by_origin.values()))
+        removed = [group for group in groups if group.origin.shape in shapes and not group.changes]
+        self._keep_only({*map(id, groups)} - {*map(id, removed)})
+        for key in shapes:
+            self._shapes[key] = _Shape()
+        return removed
+
+    def adopt(self, other: FoldingGrouper) -> None:
+        """Adds the finished groups of a search for other shapes."""
+        groups, more = other.ranked()
+        self._shapes |= other._shapes
+        self._dropped += more
+        for group in groups:
+            self._begin(group)
+
+    def _listed(self, groups: Iterable[WriteGroup]) -> list[WriteGroup]:
+        """Beyond the limit, the list still has the drops and the largest writes."""
+        ranked = sorted(groups, key=self._rank, reverse=True)
+        older = ranked[self.limit :]
+        drops = [group for group in older if any(_is_drop(change) for _, change in group.changes.values())]
+        sizes = [(size, -at, id(group)) for at, group in enumerate(older) if (size := self._accident_size(group))]
+        extra = {*map(id, drops[:MAX_OLDER_DROPS]), *(one[2] for one in nlargest(MAX_OLDER_LARGE, sizes))}
+        return ranked[: self.limit] + [group for group in older if id(group) in extra]
+
+    def _accident_size(self, group: WriteGroup) -> int:
+        """Returns about the rows that its largest query or its loop has changed or deleted, or 0 if those are few."""
+        if group.rows < MIN_ROWS:
+            return 0
+        _, changed, deleted = total_rows(group.tables.values())
+        rows = changed + deleted
+        if rows >= MIN_LOOP_ROWS and group.last_ms - group.first_ms <= MAX_LOOP_MS:
+            return rows
+        totals, largest = self._shapes[group.origin.shape].totals, rows // group.queries
+        if group.unlimited_id.covers(totals.largest):
+            largest = max(largest, min(totals.largest_rows, rows))
+        return largest if largest >= MIN_ROWS else 0
 
     def may_omit(self, groups: int) -> bool:
         return False
@@ -193,3 +241,7 @@ class FoldingGrouper(WriteGrouper):
             if shape.folded is not None and shape.folded.origin not in self._by_origin:
                 shape.folded = None  # only its catalog changes are left
         self._addresses = sum(len(shape.totals.addresses) for shape in self._shapes.values())
+
+
+def _is_drop(change: CatalogChange) -> bool:
+    return change.change == DROPPED and change.what in (DATABASE, TABLE, INDEX)

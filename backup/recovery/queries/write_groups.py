@@ -9,7 +9,7 @@ Memory is bounded: beyond the requested number of groups, the lowest-ranking one
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Hashable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import chain
@@ -107,6 +107,7 @@ class WriteGrouper:
         self._dropped = 0
         self._newest_hidden: dict[Origin, QueryId] = {}
         self._forgotten_hidden = NO_QUERY  # the newest query evicted from `_newest_hidden`
+        self._unnamed_hidden = NO_QUERY  # see `hide_unnamed`
         self._uncounted: dict[QueryId, None] = {}  # recent queries that began with a hidden write
 
     def add(
@@ -161,15 +162,23 @@ class WriteGrouper:
             self._newest_hidden.clear()
         self._newest_hidden.update(queries)
 
+    def hide_unnamed(self, newest: QueryId) -> None:
+        """Like `hide_newest` for origins whose texts have no group yet, which may be too many to list.
+
+        They matter only to a later group whose first query began before that group, which is rare.
+        """
+        self._unnamed_hidden = max(self._unnamed_hidden, newest)
+
+    def texts(self) -> set[str]:
+        """Returns the texts that have a group."""
+        return {origin.text for origin in self._by_origin}
+
+    def open_origins(self) -> Collection[Origin]:
+        """Returns the origins whose next query may join a group."""
+        return self._open.keys()
+
     def note_size(self, query: QueryId, origin: Origin, log_index: int, rows: int) -> None:
         """Records how many rows a query has written up to an entry. Only folding needs that."""
-
-    def is_folded(self, origin: Origin) -> bool:
-        return False
-
-    def series_key(self, origin: Origin) -> Hashable:
-        """Returns a key that is equal for origins whose queries can be counted together."""
-        return origin
 
     def close(self, origin: Origin) -> None:
         """Lets the origin's next query begin a group."""
@@ -204,19 +213,28 @@ class WriteGrouper:
         groups = list(chain(*self._by_origin.values()))
         self.omit(self._count)
         active = sorted(groups, key=attrgetter("last_index"), reverse=True)[: MAX_ACTIVE // 2]
-        kept = set(map(id, (*sorted(groups, key=self._rank, reverse=True)[: self.limit], *active)))
+        self._keep_only(set(map(id, (*self._listed(groups), *active))))
+        self._dropped -= self._count
+
+    def _keep_only(self, kept: Collection[int]) -> None:
+        """`kept` has the `id` of each group."""
         remaining = (
             [group for group in origin_groups if id(group) in kept] for origin_groups in self._by_origin.values()
         )
         self._by_origin = {origin_groups[0].origin: origin_groups for origin_groups in remaining if origin_groups}
         self._open = {origin: group for origin, group in self._open.items() if id(group) in kept}
-        self._dropped -= len(kept)
         self._count = len(kept)
 
     def ranked(self) -> tuple[list[WriteGroup], int]:
         """Returns the requested groups and the number of further ones."""
-        groups = sorted(chain(*self._by_origin.values()), key=self._rank, reverse=True)
-        return groups[: self.limit], self._dropped + max(len(groups) - self.limit, 0)
+        groups = list(chain(*self._by_origin.values()))
+        listed = self._listed(groups)
+        for group in listed:
+            group.is_filtered |= group.query.entry < group.first_index and group.query <= self._unnamed_hidden
+        return listed, self._dropped + len(groups) - len(listed)
+
+    def _listed(self, groups: Iterable[WriteGroup]) -> list[WriteGroup]:
+        return sorted(groups, key=self._rank, reverse=True)[: self.limit]
 
     def _covering(self, query: QueryId, origin: Origin) -> WriteGroup | None:
         groups = self._by_origin.get(origin)

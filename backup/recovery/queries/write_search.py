@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.write_folding import MIN_LARGEST_ROWS, FoldedGroup, FoldingGrouper
+from rewinddb.backup.recovery.queries.write_folding import FOLDABLE, MIN_LARGEST_ROWS, FoldedGroup, FoldingGrouper
 from rewinddb.backup.recovery.queries.write_groups import QueryForm, WriteGroup, WriteGrouper
+from rewinddb.backup.recovery.queries.write_variants import Statement, StatementVariants, statement_of
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
@@ -75,7 +76,8 @@ class WritesFilter:
         is_each: one group per query.
         largest: sort by rows instead of time.
         only_drops: list only drops of tables and databases.
-        folds: see `write_folding`.
+        folds: see `write_folding` and `write_variants`.
+        shapes: only the row writes of these users and texts, whatever their variants.
     """
 
     from_ms: int
@@ -93,6 +95,7 @@ class WritesFilter:
     after_index: int = 0
     last_index: int = sys.maxsize
     folds: bool = False
+    shapes: frozenset[tuple[str, str]] = frozenset()
 
     @property
     def hides_rows(self) -> bool:
@@ -122,6 +125,25 @@ class LargestQuery(Struct, frozen=True):
     rows: int
 
 
+class Variants(Struct, frozen=True):
+    """All writes of a statement whose texts differ in their fields, including those that have their own lines."""
+
+    text: str
+    time: str
+    until: str
+    queries: int
+    inserted: int
+    changed: int
+    deleted: int
+
+    @classmethod
+    def of(cls, statement: Statement) -> Variants:
+        times = format_time(statement.first_ms), format_time(statement.last_ms)
+        return cls(
+            statement_of(statement.example_text), *times, statement.queries, *total_rows(statement.tables.values())
+        )
+
+
 class WriteRow(Struct, frozen=True, kw_only=True):
     """A `WriteGroup` as `rethinkdb.writes` shows it. Only a folded one has `addresses`, and perhaps `largest`."""
 
@@ -139,6 +161,7 @@ class WriteRow(Struct, frozen=True, kw_only=True):
     changes: list[ChangeRow]
     addresses: int | UnsetType = UNSET
     largest: LargestQuery | UnsetType = UNSET
+    variants: Variants | UnsetType = UNSET
 
 
 class WritesReport(Struct, frozen=True):
@@ -180,6 +203,10 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         found.read(spans, pipe.step)
     if not spans[0].base.knows_tables and (unknown := found.unknown_table()):
         raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
+    if shapes := found.notable_shapes():
+        notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, first - WINDOW_ENTRIES)
+        notable.read(spans, pipe.step)
+        found.adopt(notable)
     return found.report()
 
 
@@ -199,6 +226,9 @@ class WriteSearch:
         self._origins = OriginReader()
         limit = writes_filter.limit
         self._groups = FoldingGrouper(limit) if writes_filter.folds else WriteGrouper(limit, writes_filter.largest)
+        self._variants: StatementVariants | None = None
+        if isinstance(self._groups, FoldingGrouper) and not writes_filter.shapes:
+            self._variants = StatementVariants(self._groups)
         self._series: SeriesCounter | None = None
         self._since_index = sys.maxsize  # the first entry in the requested time range
         self._end_index = sys.maxsize  # the first one after it, once that is known
@@ -251,12 +281,24 @@ class WriteSearch:
                     self._process_entry(entry)
             ended = scan.catalog
 
+    def notable_shapes(self) -> frozenset[tuple[str, str]]:
+        """Returns the variants that deserve their own lines, which a search for them alone has to supply."""
+        return frozenset(() if self._variants is None else self._variants.notable_shapes())
+
+    def adopt(self, notable: WriteSearch) -> None:
+        assert isinstance(self._groups, FoldingGrouper) and isinstance(notable._groups, FoldingGrouper)
+        self._groups.remove(notable._filter.shapes.__contains__)  # an example may be among them
+        self._groups.adopt(notable._groups)
+
     def report(self) -> WritesReport:
         groups, more = self._groups.ranked()
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
         changed = {change.name for group in groups for _, change in group.changes.values()}
         unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
-        return WritesReport(since, list(map(self._row, groups)), more, unknown, self._unknown_origin or UNSET)
+        rows = list(map(self._row, groups))
+        for at, statement in self._variants.examples(groups) if self._variants else ():
+            rows[at] = structs.replace(rows[at], variants=Variants.of(statement))
+        return WritesReport(since, rows, more, unknown, self._unknown_origin or UNSET)
 
     def _row(self, group: WriteGroup) -> WriteRow:
         inserted, changed, deleted = total_rows(group.tables.values())
@@ -317,15 +359,22 @@ class WriteSearch:
         from rewinddb.backup.recovery.queries.write_series import SeriesCounter  # imports NumPy
 
         writes_filter, columns = self._filter, columns.between(0, self._end_index - 1)
-        without_user = columns.has_origin(lambda origin: not origin.user) & (columns.log_index >= self._first_index)
+        without_user = columns.has_client("") & (columns.log_index >= self._first_index)
         for record in columns[without_user].last_of_each().records():
             self._record_bulk_writer(columns.part(record))
         columns = columns[(columns.time_ms >= writes_filter.from_ms) & (columns.log_index > writes_filter.after_index)]
         self._since_index = int(columns.log_index.min(initial=self._since_index))
         if (client := (writes_filter.user, writes_filter.address)) != (None, None):
-            columns = columns[columns.has_origin(lambda origin: attribute(origin, *client) is Attribution.MATCH)]
+            columns = columns[columns.has_client(*client)]
+        if writes_filter.shapes:
+            columns = columns[columns.has_text(text for _, text in writes_filter.shapes)]
+            columns = columns[columns.has_shape(writes_filter.shapes)]
         self._series = self._series or SeriesCounter(
-            self._groups, self._count_rows, is_each=writes_filter.is_each, hides=writes_filter.hides_rows
+            self._groups,
+            self._variants,
+            self._count_rows,
+            is_each=writes_filter.is_each,
+            hides=writes_filter.hides_rows,
         )
         self._series.add(columns, self._since_index)
 
@@ -356,7 +405,7 @@ class WriteSearch:
                 form = QueryForm.PACKED if query is None else QueryForm.ALONE
             elif entry.catalog_effects or (not displayed(part.origin).user and entry.log_index >= self._first_index):
                 self._record_bulk_writer(part)
-            if not is_within:
+            if not is_within or (self._filter.shapes and displayed(part.origin).shape not in self._filter.shapes):
                 continue
             attribution = attribute(part.origin, self._filter.user, self._filter.address)
             if attribution is Attribution.MATCH:
@@ -365,6 +414,8 @@ class WriteSearch:
             elif attribution is Attribution.UNKNOWN:
                 self._unknown_origin += sum(map(sum, self._count_rows(part).values()))
         self._groups.trim()
+        if self._variants is not None:
+            self._variants.trim()
 
     def _read_ahead(self, later: Iterator[ScannedEntry], last_index: int) -> None:
         """Marks the groups whose queries wrote after the time range; all of them if too much log follows to check."""
@@ -391,7 +442,16 @@ class WriteSearch:
         if self._series is not None and part.query.entry < log_index:
             self._series.recall(part.query, origin)
         listed = [change for change in entry.changes if self._is_listed(change, origin)]
-        if counts or listed:
+        is_foldable = form in FOLDABLE and all(origin.shape)
+        if self._filter.shapes and not is_foldable:
+            return  # the first search has listed it
+        is_absorbed = (
+            is_foldable
+            and counts
+            and self._variants
+            and self._variants.absorbs(part.query, origin, log_index, time_ms, counts)
+        )
+        if (counts or listed) and not is_absorbed:
             group = self._groups.add(part.query, origin, form, log_index, time_ms, counts, listed)
             group.is_truncated |= part.query.entry < self._since_index
         if writes_filter.hides_rows:

@@ -9,14 +9,25 @@ from __future__ import annotations
 import sys
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from itertools import islice
 from typing import Final
 
 import numpy as np
 
+from rewinddb.backup.recovery.queries.variant_records import absorb_records
 from rewinddb.backup.recovery.queries.write_folding import FoldingGrouper
 from rewinddb.backup.recovery.queries.write_groups import MAX_ACTIVE, MAX_GAP_MS, QueryForm, WriteGrouper
-from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns, differs, distinct, query_number
+from rewinddb.backup.recovery.queries.write_variants import StatementVariants
+from rewinddb.backup.recovery.reading.query_columns import (
+    Column,
+    QueryColumns,
+    differs,
+    distinct,
+    query_ids,
+    query_number,
+    renumbered,
+)
 from rewinddb.model.origin import Origin, QueryEffects, QueryId
 
 FIRST_RECORDS: Final = 4096  # are added first: most shapes are folded by then, and have longer series
@@ -30,9 +41,16 @@ class SeriesCounter:
     """`count` returns the rows of a query that the filter shows. With `hides`, the IDs must exclude the others."""
 
     def __init__(
-        self, groups: WriteGrouper, count: Callable[[QueryEffects], Counts], *, is_each: bool, hides: bool
+        self,
+        groups: WriteGrouper,
+        variants: StatementVariants | None,
+        count: Callable[[QueryEffects], Counts],
+        *,
+        is_each: bool,
+        hides: bool,
     ) -> None:
         self._groups = groups
+        self._variants = variants
         self._count = count
         self._is_each = is_each
         self._hides = hides
@@ -46,6 +64,8 @@ class SeriesCounter:
             end = int(columns.log_index.searchsorted(columns.log_index[: self._step][-1], "right"))
             self._add_entries(columns[:end], since_index)
             self._groups.trim()
+            if self._variants is not None:
+                self._variants.trim()
             columns, self._step = columns[end:], self._step + 7 * end
 
     def recall(self, query: QueryId, origin: Origin) -> None:
@@ -61,24 +81,40 @@ class SeriesCounter:
                 rows[at] = RECALLED
 
     def _add_entries(self, columns: QueryColumns, since_index: int) -> None:
-        groups, patterns = self._groups, columns.patterns
+        patterns = columns.patterns
         counts = {number: self._count(patterns[number].as_part()) for number in distinct(columns.pattern)}
         sizes = {patterns[number]: sum(map(sum, tables.values())) for number, tables in counts.items()}
         shown = columns.by_pattern(sizes.__getitem__)
         self._remember(columns.query[~columns.is_continued], shown[~columns.is_continued])
+        if self._variants is None:
+            self._add_series(columns, shown, counts, since_index)
+            return
+        is_absorbed, begun = absorb_records(self._variants, columns, shown, lambda some: _sum(counts, some.tolist()))
+        for statement, user in begun:  # its earlier records join its earlier groups, which then leave the list
+            is_earlier = columns.has_text(statement.texts - {statement.example_text}) & columns.has_client(user)
+            is_earlier &= ~is_absorbed
+            self._add_series(columns[is_earlier], shown[is_earlier], counts, since_index)
+            self._variants.take_groups(statement, user)
+            is_absorbed |= is_earlier
+        self._add_series(columns[~is_absorbed], shown[~is_absorbed], counts, since_index)
 
+    def _add_series(self, columns: QueryColumns, shown: Column, counts: Mapping[int, Counts], since_index: int) -> None:
+        groups = self._groups
         columns, shown = self._without_hidden_origins(columns, shown)
         if not len(columns):
             return
-        columns = columns.merge_origins(groups.series_key)
-        order = columns.origin.argsort(kind="stable")
+        folded = groups.folded_shapes() if isinstance(groups, FoldingGrouper) else []
+        columns = self._merge_addresses(columns, columns.has_shape(folded) & (shown > 0)) if folded else columns
+        order = columns.origin_order()
         columns, shown = columns[order], shown[order]
         written = columns.by_pattern(lambda pattern: pattern.rows())
-        starts, is_group = self._divide(columns, shown, written)
+        starts, is_group = self._divide(columns, shown, written, columns.has_shape(folded))
         ends = np.append(starts[1:], len(columns))
         kept = self._to_keep(columns, shown, starts, ends, is_group)
         groups.omit(len(starts) - len(kept))
-        follows_omitted = np.diff(kept, prepend=-1) > 1
+        is_first = differs(columns.origin)[starts]
+        follows_omitted = (np.diff(kept, prepend=-1) > 1) & ~is_first[kept]
+        precedes_omitted = (np.diff(kept, append=len(starts)) > 1) & ~np.append(is_first, True)[kept + 1]
         in_log_order = order[starts[kept]].argsort()
         starts, ends = starts[kept][in_log_order], ends[kept][in_log_order]
 
@@ -90,8 +126,9 @@ class SeriesCounter:
             written[starts],
             columns.is_continued[starts],
             follows_omitted[in_log_order],
+            precedes_omitted[in_log_order],
         )
-        for last, start, end, rows, all_rows, is_continued, is_new_group in zip(
+        for last, start, end, rows, all_rows, is_continued, is_new_group, is_closed in zip(
             columns[ends - 1].records(), *(column.tolist() for column in facts), strict=True
         ):
             origin = last.origin
@@ -113,6 +150,8 @@ class SeriesCounter:
                     if (at := start + int(shown[start:end].argmax())) > start:
                         [largest] = columns[at : at + 1].records()
                         groups.note_size(largest.query, origin, largest.log_index, int(shown[at]))
+            if is_closed:  # its ID must not grow past the omitted queries
+                groups.close(origin)
             if rows < all_rows and self._hides:
                 groups.hide(
                     last.query, origin, is_first=is_continued and not rows and last.query.entry == last.log_index
@@ -127,21 +166,50 @@ class SeriesCounter:
 
     def _without_hidden_origins(self, columns: QueryColumns, shown: Column) -> tuple[QueryColumns, Column]:
         """Of an origin whose queries are all new and hidden, the groups need only the newest."""
-        is_kept = np.isin(columns.origin, distinct(columns.origin[(shown > 0) | columns.is_continued]))
+        names, matters = columns.names, (shown > 0) | columns.is_continued
+        if matters.all():
+            return columns, shown
+        is_kept = np.isin(columns.origin, columns[matters].origin)
         if self._hides:
-            self._groups.hide_newest(columns[~is_kept].newest_queries())
+            hidden = columns[~is_kept]
+            if len(hidden) and len(names.clients) * len(names.texts) > MAX_ACTIVE:
+                self._groups.hide_unnamed(next(query_ids(hidden.query.max(keepdims=True))))
+                texts = map(names.texts.__getitem__, distinct(columns.text[matters]))
+                hidden = hidden[hidden.has_text({*self._groups.texts(), *texts})]
+            self._groups.hide_newest(hidden.newest_queries())
         return columns[is_kept], shown[is_kept]
 
-    def _divide(self, columns: QueryColumns, shown: Column, written: Column) -> tuple[Column, Column]:
-        """Returns where each series starts in records that are sorted by origin, and whether it is a whole group."""
-        is_first, is_shown, is_irregular = differs(columns.origin), shown > 0, columns.is_continued | (shown < written)
+    def _merge_addresses(self, columns: QueryColumns, is_folded: Column) -> QueryColumns:
+        """Counts the addresses of the marked records, and gives all records of such a shape one of those addresses."""
+        assert isinstance(self._groups, FoldingGrouper)
+        names, shape = columns.names, columns.shape
+        if not is_folded.any():
+            return columns
+        pairs = renumbered(shape[is_folded] * len(names.clients) + columns.client[is_folded])[0]
+        shapes, clients = np.divmod(pairs, len(names.clients))
+        starts = np.flatnonzero(differs(shapes))
+        addresses = [address for _, address in names.clients]
+        for number, some in zip(shapes[starts].tolist(), np.split(clients, starts[1:]), strict=True):
+            self._groups.count_addresses(names.origin_of(number).shape, map(addresses.__getitem__, some.tolist()))
+        distinct_shapes, numbers = renumbered(shape)
+        chosen = np.full(len(distinct_shapes), -1)
+        chosen[distinct_shapes.searchsorted(shapes[starts])] = clients[starts]
+        chosen = chosen.take(numbers)
+        return replace(columns, client=np.where(chosen < 0, columns.client, chosen).astype(columns.client.dtype))
+
+    def _divide(
+        self, columns: QueryColumns, shown: Column, written: Column, is_folded: Column
+    ) -> tuple[Column, Column]:
+        """Returns where each series starts in records that are sorted by origin, and whether it begins a group."""
+        origin = columns.origin
+        is_first, is_shown, is_irregular = differs(origin), shown > 0, columns.is_continued | (shown < written)
         begins = is_first | differs(is_shown) | differs(shown < written)
         begins |= columns.is_continued | differs(columns.is_continued)
         if self._is_each:
             begins |= is_shown
         else:
             has_paused = np.diff(columns.time_ms, prepend=0) > MAX_GAP_MS
-            begins |= (has_paused | differs(written > 1)) & is_shown & ~columns.has_origin(self._groups.is_folded)
+            begins |= (has_paused | differs(written > 1)) & is_shown & ~is_folded
             # An ID that is a range covers all of its last entry, so a series that begins within one ends with it.
             begins_entry = is_first | differs(columns.log_index)
             if (is_within := begins & ~begins_entry).any():
@@ -149,12 +217,14 @@ class SeriesCounter:
                 begins |= begins_entry & np.isin(entries - 1, entries[is_within])
                 is_irregular |= is_within
         starts = np.flatnonzero(begins)
-        is_inner = ~is_first[starts] & ~np.append(is_first[starts[1:]], True)
-        is_regular = ~np.isin(columns.origin[starts], distinct(columns.origin[is_irregular]))
-        return starts, is_regular & (is_inner | self._is_each)
+        is_regular = ~np.isin(origin[starts], origin[is_irregular])
+        if self._is_each or not self._groups.may_omit(len(starts)):
+            return starts, is_regular & self._is_each
+        may_join = np.isin(origin[starts], columns.names.of_origins(self._groups.open_origins()))
+        return starts, is_regular & ~(is_first[starts] & may_join)
 
     def _to_keep(self, columns: QueryColumns, rows: Column, starts: Column, ends: Column, is_group: Column) -> Column:
-        """Selects the series that `WriteGrouper.trim` might keep: all but whole groups that are old and rank low."""
+        """Selects the series that `WriteGrouper.trim` might keep: all but new groups that are old and rank low."""
         groups, whole = self._groups, np.flatnonzero(is_group)
         if not groups.may_omit(len(whole)):
             return np.arange(len(starts))

@@ -5,10 +5,10 @@ Import this module only when there are summaries to read: NumPy costs a process 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, replace
-from functools import cache
-from itertools import groupby
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from itertools import chain, count, groupby
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -23,6 +23,7 @@ from rewinddb.model.origin import Origin, QueryEffects, QueryId
 
 UNKNOWN_KEY: Final = b"\0"  # no row has it
 POSITION_BITS: Final = 24
+MAX_DENSE_RANGE: Final = 1 << 20  # of numbers that are counted in an array instead of being sorted
 
 Column = NDArray[Any]
 
@@ -30,7 +31,6 @@ Column = NDArray[Any]
 class Pattern(NamedTuple):
     """What a query did in an entry. `runs` has (kind, table ID, count) of consecutive effects."""
 
-    text: str = ""
     new: int = 0
     runs: tuple[tuple[int, int, int], ...] = ()
 
@@ -40,8 +40,8 @@ class Pattern(NamedTuple):
     def as_part(self, query: QueryId = QueryId(0), origin: Origin = Origin()) -> QueryEffects:  # noqa: B008
         """Returns effects that count like the query's own, with placeholders for keys and rows."""
         effects: list[Effect] = []
-        for kind, table_id, count in self.runs:
-            effects += [(kind, table_id, UNKNOWN_KEY, b"")] * count
+        for kind, table_id, rows in self.runs:
+            effects += [(kind, table_id, UNKNOWN_KEY, b"")] * rows
         return QueryEffects(query, origin, self.new, effects)
 
 
@@ -53,6 +53,34 @@ class QueryRecord(Struct, frozen=True, gc=False):
     pattern: int
 
 
+class OriginNames:
+    """The clients and texts that the numbers in some columns stand for. An ORM can produce 100,000 texts.
+
+    An origin has the number `client * len(texts) + text`, and a shape that of the origin with its user's first client.
+    """
+
+    def __init__(self, client_numbers: dict[tuple[str, str], int], text_numbers: dict[str, int]) -> None:
+        self.client_numbers, self.text_numbers = client_numbers, text_numbers
+        self.clients, self.texts = list(client_numbers), list(text_numbers)
+        self._first_clients: dict[str, int] = {}
+        self.user_of = np.array([self._first_clients.setdefault(user, at) for at, (user, _) in enumerate(self.clients)])
+
+    def origin_of(self, number: int) -> Origin:
+        client, text = divmod(number, len(self.texts))
+        return Origin(*self.clients[client], self.texts[text])
+
+    def of_origins(self, origins: Iterable[Origin]) -> list[int]:
+        """Returns the numbers of those that occur."""
+        return self._numbers((self.client_numbers.get(origin[:2]), origin.text) for origin in origins)
+
+    def of_shapes(self, shapes: Iterable[tuple[str, str]]) -> list[int]:
+        return self._numbers((self._first_clients.get(user), text) for user, text in shapes)
+
+    def _numbers(self, pairs: Iterable[tuple[int | None, str]]) -> list[int]:
+        texts = self.text_numbers
+        return [client * len(texts) + texts[text] for client, text in pairs if client is not None and text in texts]
+
+
 @dataclass(frozen=True, slots=True)
 class QueryColumns:
     """Records of queries. Indexing selects some of them, as it does for an array.
@@ -61,16 +89,17 @@ class QueryColumns:
         time_ms: corrected for clock steps.
         query: see `query_number`.
         is_continued: the query has an earlier record.
-        origin, pattern: numbers for `origin_of` and `patterns`.
+        client, text, pattern: numbers for `names` and `patterns`.
     """
 
     log_index: Column
     time_ms: Column
     query: Column
     is_continued: Column
-    origin: Column
+    client: Column
+    text: Column
     pattern: Column
-    origin_of: Callable[[int], Origin]
+    names: OriginNames
     patterns: Sequence[Pattern]
 
     def __len__(self) -> int:
@@ -84,11 +113,21 @@ class QueryColumns:
             self.time_ms[chosen],
             self.query[chosen],
             self.is_continued[chosen],
-            self.origin[chosen],
+            self.client[chosen],
+            self.text[chosen],
             self.pattern[chosen],
-            self.origin_of,
+            self.names,
             self.patterns,
         )
+
+    @property
+    def origin(self) -> Column:
+        return self.client.astype(np.int64) * len(self.names.texts) + self.text
+
+    @property
+    def shape(self) -> Column:
+        shapes: Column = self.names.user_of.take(self.client) * len(self.names.texts) + self.text
+        return shapes
 
     @property
     def first_entry(self) -> Column:
@@ -109,8 +148,26 @@ class QueryColumns:
     def began_in(self, entries: Sequence[int]) -> Column:
         return np.isin(self.first_entry, entries)
 
-    def has_origin(self, matches: Callable[[Origin], bool]) -> Column:
-        return _looked_up(self.origin, lambda number: matches(self.origin_of(number)), bool)
+    def has_client(self, user: str | None, address: str | None = None) -> Column:
+        """None stands for any."""
+        matches = [user in (None, one[0]) and address in (None, one[1]) for one in self.names.clients]
+        return np.array(matches).take(self.client)
+
+    def has_origin(self, origins: Iterable[Origin]) -> Column:
+        return np.isin(self.origin, self.names.of_origins(origins))
+
+    def has_shape(self, shapes: Iterable[tuple[str, str]]) -> Column:
+        return np.isin(self.shape, self.names.of_shapes(shapes))
+
+    def has_text(self, texts: Iterable[str]) -> Column:
+        matches = np.zeros(len(self.names.texts), bool)
+        matches[[number for text in texts if (number := self.names.text_numbers.get(text)) is not None]] = True
+        return matches.take(self.text)
+
+    def origin_order(self) -> Column:
+        """Returns the positions by origin, and then in log order. NumPy sorts 16-bit numbers in linear time."""
+        by_text = self.text.argsort(kind="stable")
+        return by_text[self.client[by_text].argsort(kind="stable")]
 
     def by_pattern(self, value: Callable[[Pattern], int]) -> Column:
         return _looked_up(self.pattern, lambda number: value(self.patterns[number]), np.int32)
@@ -122,31 +179,20 @@ class QueryColumns:
         starts = np.flatnonzero(differs(steps))
         return zip((steps[starts] * step_ms).tolist(), np.add.reduceat(values, starts).tolist(), strict=True)
 
-    def shapes(self) -> set[tuple[str, str]]:
-        return {self.origin_of(number).shape for number in distinct(self.origin)}
-
-    def merge_origins(self, key: Callable[[Origin], Hashable]) -> QueryColumns:
-        """Replaces origins that have the same key by one of them."""
-        chosen: dict[Hashable, int] = {}
-        origin = _looked_up(
-            self.origin, lambda one: chosen.setdefault(key(self.origin_of(one)), one), self.origin.dtype.type
-        )
-        return replace(self, origin=origin)
-
     def newest_queries(self) -> dict[Origin, QueryId]:
-        newest = np.zeros(int(self.origin.max(initial=0)) + 1, np.int64)
-        np.maximum.at(newest, self.origin, self.query)
-        present = np.flatnonzero(newest)
-        return dict(zip(map(self.origin_of, present.tolist()), _query_ids(newest[present]), strict=True))
+        origins, numbers = renumbered(self.origin)
+        newest = np.zeros(len(origins), np.int64)
+        np.maximum.at(newest, numbers, self.query)
+        return dict(zip(map(self.names.origin_of, origins.tolist()), query_ids(newest), strict=True))
 
     def last_of_each(self) -> QueryColumns:
         """Returns the last record of each origin and pattern, in log order."""
-        pairs = self.origin.astype(np.int64) * len(self.patterns) + self.pattern
+        pairs = self.origin * len(self.patterns) + self.pattern
         return self[np.sort(len(self) - 1 - np.unique(pairs[::-1], return_index=True)[1])]
 
     def records(self) -> list[QueryRecord]:
-        queries = _query_ids(self.query)
-        origins, patterns = map(self.origin_of, self.origin.tolist()), self.pattern.tolist()
+        queries = query_ids(self.query)
+        origins, patterns = map(self.names.origin_of, self.origin.tolist()), self.pattern.tolist()
         return list(map(QueryRecord, self.log_index.tolist(), self.time_ms.tolist(), queries, origins, patterns))
 
     def part(self, record: QueryRecord) -> QueryEffects:
@@ -157,13 +203,22 @@ def query_number(query: QueryId) -> int:
     return query.entry << POSITION_BITS | query.position
 
 
-def _query_ids(numbers: Column) -> Iterator[QueryId]:
+def query_ids(numbers: Column) -> Iterator[QueryId]:
     return map(QueryId, (numbers >> POSITION_BITS).tolist(), (numbers & (1 << POSITION_BITS) - 1).tolist())
 
 
 def distinct(numbers: Column) -> list[int]:
     found: list[int] = np.flatnonzero(np.bincount(numbers)).tolist()
     return found
+
+
+def renumbered(numbers: Column) -> tuple[Column, Column]:
+    """Returns the distinct numbers in order, and for each of `numbers` its position among them."""
+    if (size := int(numbers.max(initial=0)) + 1) > min(MAX_DENSE_RANGE, 20 * len(numbers)):
+        return np.unique(numbers, return_inverse=True)
+    is_present = np.zeros(size, bool)
+    is_present[numbers] = True
+    return np.flatnonzero(is_present), (is_present.cumsum() - 1).take(numbers)
 
 
 def differs(column: Column) -> Column:
@@ -190,7 +245,7 @@ def decode_summaries(
     Unless `with_queries`, returns only the records that stand for entries, which costs much less. Raises ValueError or
     LookupError if a run is malformed.
     """
-    index_steps, time_steps, client, pattern, age, first_position = _fields([summary for _, summary, _ in runs])
+    index_steps, time_steps, client, pattern, age, first_position, text = _fields([summary for _, summary, _ in runs])
     counts = [summary.count for _, summary, _ in runs]
     log_index = _running_totals(index_steps, [first_index for first_index, _, _ in runs], counts)
     written_ms = _running_totals(time_steps, [summary.start_ms for _, summary, _ in runs], counts)
@@ -201,28 +256,20 @@ def decode_summaries(
     if not with_queries:
         at = np.flatnonzero(pattern < FIRST_PATTERN)
         zeros, empty = np.zeros(len(at), np.int64), [Pattern()] * FIRST_PATTERN
-        return QueryColumns(log_index[at], time_ms[at], zeros, zeros > 0, zeros, pattern[at], lambda _: Origin(), empty)
+        names = OriginNames({("", ""): 0}, {"": 0})
+        return QueryColumns(log_index[at], time_ms[at], zeros, zeros > 0, zeros, zeros, pattern[at], names, empty)
 
-    clients, patterns = _join_dictionaries(runs, client, pattern)
-    text_numbers = {text: number for number, text in enumerate(dict.fromkeys(one.text for one in patterns))}
-    texts = list(text_numbers)
-    origin = client * len(texts) + np.array([text_numbers[one.text] for one in patterns]).take(pattern)
-    pairs: Sequence[int] = range(len(clients) * len(texts))
-    if len(pairs) > 1 << 16:  # small numbers are sorted in linear time
-        present, origin = np.unique(origin, return_inverse=True)
-        pairs = present.tolist()
-
-    @cache
-    def origin_of(number: int) -> Origin:
-        return Origin(*clients[pairs[number] // len(texts)], texts[pairs[number] % len(texts)])
-
+    names, patterns = _join_dictionaries(runs, client, text, pattern)
     rows = np.array([one.rows() for one in patterns]).take(pattern)
     rows_before = rows.cumsum() - rows
     query = log_index << POSITION_BITS | rows_before - np.maximum.accumulate(rows_before * differs(log_index))
     later = age > 0
     query[later] = log_index[later] - age[later] + 1 << POSITION_BITS | first_position[later]
-    origin = origin.astype(np.min_scalar_type(len(pairs)))
-    return QueryColumns(log_index, time_ms, query, later, origin, pattern, origin_of, patterns)
+    client, text = (
+        client.astype(np.min_scalar_type(len(names.clients))),
+        text.astype(np.min_scalar_type(len(names.texts))),
+    )
+    return QueryColumns(log_index, time_ms, query, later, client, text, pattern, names, patterns)
 
 
 def _fields(summaries: Sequence[QuerySummary]) -> list[Column]:
@@ -230,9 +277,10 @@ def _fields(summaries: Sequence[QuerySummary]) -> list[Column]:
     decompress, parts = zstandard.ZstdDecompressor().decompress, []
     try:
         for summary in summaries:
-            if zstandard.frame_content_size(summary.records) != summary.count * RECORD.size:
+            lacking = bytes(4 * summary.count if summary.packed_texts is None else 0)  # the field `text`
+            if zstandard.frame_content_size(summary.records) + len(lacking) != summary.count * RECORD.size:
                 raise ValueError("wrong number of records")
-            parts.append(np.frombuffer(decompress(summary.records), np.uint8).reshape(-1, 4, summary.count))
+            parts.append(np.frombuffer(decompress(summary.records) + lacking, np.uint8).reshape(-1, 4, summary.count))
     except zstandard.ZstdError as error:
         raise ValueError(error) from error
     return [np.stack(list(field), axis=1).view("<i4").ravel() for field in np.concatenate(parts, axis=2)]
@@ -246,22 +294,27 @@ def _running_totals(steps: Column, starts: Sequence[int], counts: Sequence[int])
 
 
 def _join_dictionaries(
-    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]], client: Column, pattern: Column
-) -> tuple[list[tuple[str, str]], list[Pattern]]:
-    """Returns the clients and patterns of all files, and renumbers the two columns accordingly."""
-    clients: dict[tuple[str, str], int] = {("", ""): 0}
+    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]], client: Column, text: Column, pattern: Column
+) -> tuple[OriginNames, list[Pattern]]:
+    """Returns the clients, texts and patterns of all files, and renumbers the three columns accordingly."""
+    clients, texts = defaultdict[tuple[str, str], int](count().__next__), defaultdict[str, int](count().__next__)
+    no_client, no_text = clients["", ""], texts[""]
     patterns: dict[Pattern, int] = {}
     at = slice(0, 0)
     for file, of_file in groupby(runs, lambda run: run[2]):
         at = slice(at.stop, at.stop + sum(summary.count for _, summary, _ in of_file))
-        texts = [text for summary in file for text in summary.texts]
-        numbers = [clients.setdefault(one, len(clients)) for summary in file for one in summary.clients]
-        client[at] = np.take(numbers or [0], client[at])
+        defined = [one for summary in file for one in summary.patterns]
+        if file[0].packed_texts is None:
+            text[at] = np.take([*[0] * FIRST_PATTERN, *(one[0] for one in defined)], pattern[at])
+        own_clients, own_texts = chain(*(one.clients for one in file)), chain(*(one.defined_texts() for one in file))
+        client[at] = np.take(list(map(clients.__getitem__, own_clients)) or [no_client], client[at])
+        text[at] = np.take(list(map(texts.__getitem__, own_texts)) or [no_text], text[at])
         numbers = list(range(FIRST_PATTERN))
-        for text, new, *items in (one for summary in file for one in summary.patterns):
-            found = Pattern(texts[text], new, tuple(zip(items[::3], items[1::3], items[2::3], strict=True)))
+        for _, new, *items in defined:
+            found = Pattern(new, tuple(zip(items[::3], items[1::3], items[2::3], strict=True)))
             if not 0 < found.rows() < 1 << POSITION_BITS or min(items) < 0:
                 raise ValueError("wrong number of rows")
             numbers.append(patterns.setdefault(found, FIRST_PATTERN + len(patterns)))
         pattern[at] = np.take(numbers, pattern[at])
-    return list(clients), [*[Pattern()] * FIRST_PATTERN, *patterns]
+    clients.default_factory = texts.default_factory = None
+    return OriginNames(clients, texts), [*[Pattern()] * FIRST_PATTERN, *patterns]

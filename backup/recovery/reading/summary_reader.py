@@ -86,7 +86,7 @@ class SummaryReader:
         batch: list[_Run] = []
         size = 0
         for filters in self.log.summaries(first, last):
-            file = [one.queries for one in filters if one.queries]
+            file = [one.summary for one in filters if one.summary]
             for one, summary in zip(filters, file, strict=True):
                 if batch and (size >= BATCH_RECORDS or one.first_index != batch[-1].filter.last_index + 1):
                     yield batch
@@ -94,7 +94,7 @@ class SummaryReader:
                 is_usable = 0 < summary.count <= MAX_RUN_RECORDS and not one.origin_entries()
                 if is_usable and first <= one.last_index <= last and (batch or self.only(one)):
                     batch.append(_Run(one, summary, file))
-                    size += summary.count + len(one.hashes) // 100
+                    size += summary.count + len(one.hashes) // 100 + len(summary.packed_texts or b"") // 10
         if batch:
             yield batch
 
@@ -124,10 +124,10 @@ class SummaryReader:
         entries = self._needed_entries(runs, outline, columns, is_needed, first)
         without_rows = set(columns.log_index[columns.pattern == NO_ROWS_PATTERN].tolist()) - needed
         queries = columns[columns.is_query]
-        shapes, reached = queries.shapes() if without_rows else set(), 0
+        texts, reached = columns.names.text_numbers, 0
         for entry in entries:
             reached = entry.log_index
-            if reached not in without_rows or not _is_independent(entry, shapes):
+            if reached not in without_rows or not _is_independent(entry, texts):
                 self._pass_on(queries, first, reached - 1)
                 first = reached + 1
             yield entry
@@ -171,10 +171,10 @@ class SummaryReader:
         yield from (entry for entry in outline if entry.log_index > high)
 
 
-def _is_independent(entry: LogEntry, shapes: Collection[tuple[str, str]]) -> bool:
-    """Whether an entry changes only system documents, and in a query of none of these shapes."""
+def _is_independent(entry: LogEntry, texts: Collection[str]) -> bool:
+    """Whether an entry changes only system documents, and in a query with none of these texts."""
     return all(
-        origin_of(effect).shape not in shapes
+        origin_of(effect).text not in texts
         if is_catalog_mark(effect)
         else isinstance(named(effect), PutSystem | DeleteSystem)
         for effect in decode_stored(entry.payload).effects

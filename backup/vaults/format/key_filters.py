@@ -54,7 +54,8 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
             last entry and the last one that has a timestamp.
         origins: encoded entries like those of `outline`, which also have a write to NO_TABLE for each origin mark that
             defines a client or a text.
-        queries: see `query_summaries`. Releases up to 0.7.0 neither write nor read it.
+        earlier_queries: the summary that release 0.8.0 writes and reads. It would misread one of today's.
+        queries: see `query_summaries`.
     """
 
     first_index: int
@@ -68,7 +69,12 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
     hashes: memoryview
     outline: list[LogEntry]
     origins: memoryview
+    earlier_queries: QuerySummary | None = None
     queries: QuerySummary | None = None
+
+    @property
+    def summary(self) -> QuerySummary | None:
+        return self.queries or self.earlier_queries
 
     def has_any(self, hashes: Collection[int]) -> bool:
         """Whether one of these hashes is among those of the written keys."""
@@ -192,7 +198,7 @@ def describe_entries(entries: Sequence[tuple[int, int, int, bytes]], recorder: Q
         memoryview(array("I", sorted(builder.hashes)).tobytes()),
         sorted(builder.outline.values()),
         memoryview(msgspec.msgpack.encode(builder.origins)),
-        recorder.finish(),
+        queries=recorder.finish(),
     )
 
 

@@ -1,4 +1,4 @@
-"""Query summaries, which say who wrote how many rows and when, in about three bytes for each query.
+"""Query summaries, which say who wrote how many rows and when, in three to eight bytes for each query.
 
 A summary is built with the key filter of a run of entries. It has one record for each query in each entry, and neither
 keys nor values. Records are not aggregated, so that a reader can apply any period, permissions and clock corrections.
@@ -17,17 +17,22 @@ import zstandard
 
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.effect_types import RawEffect
+from rewinddb.model.undecodable import UNDECODABLE
 
-RECORD: Final = struct.Struct("<6i")
-"""The steps of the log index and of the time, the client and the pattern. For a query that has written before, also the
-number of entries since its first one, both included, and its position there."""
+RECORD: Final = struct.Struct("<7i")
+"""The steps of the log index and of the time, the client and the pattern. For a query that has written before, the
+number of entries since its first one, both included, and its position there. Then the text, which release 0.8.0 has in
+the pattern instead."""
 
 UNSUMMARIZED, NO_ROWS_PATTERN, FIRST_PATTERN = range(3)  # the first two stand for a whole entry
 MAX_PATTERN_ITEMS: Final = 26  # eight changes between tables, or between puts and deletes
-MAX_DICTIONARY_BYTES: Final = 512 << 10  # entries that need further definitions are left unsummarized
+MAX_PATTERNS: Final = 8192  # entries that need further ones are left unsummarized
+MAX_DICTIONARY_BYTES: Final = 16 << 20  # of the clients or texts that a recorder remembers
 DEFINITION_BYTES: Final = 64  # counted in addition to its strings
+MAX_TEXT_BYTES: Final = 256 << 20  # of one summary: more than the largest segment has
 MAX_STEP_MS: Final = (1 << 31) - 1
 
+_TEXTS: Final = msgspec.msgpack.Decoder(list[str])
 _KIND_AND_TABLE: Final = itemgetter(0, 1)
 
 T = TypeVar("T")
@@ -40,7 +45,9 @@ class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
         start_ms: the time from which the first step counts.
         records: compressed: the first bytes of all records, then their second bytes, and so on.
         clients: (user, address).
-        patterns: the number of a text, the number of new rows, and (kind, table ID, count) of consecutive effects.
+        patterns: 0, the number of new rows, and (kind, table ID, count) of consecutive effects.
+        packed_texts: a compressed list, since an ORM produces thousands of texts, and most readers need none. In a
+            summary of release 0.8.0 it is None, `texts` has them, and each pattern begins with the number of its text.
     """
 
     start_ms: int
@@ -49,34 +56,63 @@ class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
     clients: list[tuple[str, str]]
     texts: list[str]
     patterns: list[tuple[int, ...]]
+    packed_texts: bytes | None = None
+
+    def defined_texts(self) -> list[str]:
+        """Raises ValueError."""
+        if not self.packed_texts:
+            return self.texts
+        try:
+            if not 0 < zstandard.frame_content_size(self.packed_texts) <= MAX_TEXT_BYTES:
+                raise ValueError("wrong size of the texts")
+            return _TEXTS.decode(zstandard.decompress(self.packed_texts))
+        except (zstandard.ZstdError, *UNDECODABLE) as error:
+            raise ValueError(error) from error
+
+
+class _Dictionary(dict[T, int]):
+    """Numbers the values of a file. When it is full it forgets them, and a value that recurs gets another number."""
+
+    def __init__(self) -> None:
+        self.added: list[T] = []  # in the current summary
+        self._count = self._bytes = 0
+
+    def define(self, value: T, size: int) -> int:
+        self._bytes += DEFINITION_BYTES + size
+        if self._bytes > MAX_DICTIONARY_BYTES:
+            self.clear()
+            self._bytes = 0
+        self.added.append(value)
+        self[value] = self._count
+        self._count += 1
+        return self._count - 1
 
 
 class QueryRecorder:
     """Builds the summaries of one file, after its `earlier` ones. Call `begin` and `finish` for each."""
 
     def __init__(self, earlier: Iterable[QuerySummary] = ()) -> None:
-        self._clients: dict[tuple[str, str], int] = {}
-        self._texts: dict[str, int] = {}
+        self._clients = _Dictionary[tuple[str, str]]()
+        self._texts = _Dictionary[str]()
         self._patterns: dict[tuple[int, ...], int] = {}
-        self._dictionary_bytes = 0
         for summary in earlier:
             for client in summary.clients:
-                self._define(self._clients, client, *client)
-            for text in summary.texts:
-                self._define(self._texts, text, text)
+                self._clients.define(client, sum(map(len, client)))
+            for text in summary.defined_texts():
+                self._texts.define(text, len(text))
             for pattern in summary.patterns:
-                self._define(self._patterns, pattern)
+                self._patterns[pattern] = len(self._patterns)
 
     def begin(self, first_index: int) -> None:
         self._records = bytearray()
         self._log_index, self._start_ms, self._time_ms = first_index, 0, 0
-        self._defined = len(self._clients), len(self._texts), len(self._patterns)
+        self._clients.added, self._texts.added, self._earlier_patterns = [], [], len(self._patterns)
         self._has_overflowed = False
 
     def add(self, log_index: int, time_ms: int, effects: Sequence[RawEffect], ends: Sequence[int]) -> bool:
         """Records an entry of single-row effects, whose queries end at these positions.
 
-        Records nothing and returns False unless the entry itself defines all origins, and they fit in the dictionary.
+        Records nothing and returns False unless the entry itself defines all origins, and its patterns fit.
         """
         records, pack, patterns = self._records, RECORD.pack, self._patterns
         if not records:
@@ -91,16 +127,18 @@ class QueryRecorder:
                 client, text, items = mark[0], mark[1], len(mark)
                 client = clients[client] if client.__class__ is int else self._client(clients, *client)
                 text = texts[text] if text.__class__ is int else self._text(texts, *text)
-                pattern: tuple[int, ...] = (text, mark[2] if items > 2 else 0, effect[0], effect[1], 1)
+                pattern: tuple[int, ...] = (0, mark[2] if items > 2 else 0, effect[0], effect[1], 1)
                 if end - start > 1:
                     pattern = _with_effects(pattern[:2], effects[start:end])
                 if (number := patterns.get(pattern)) is None:
-                    number = self._define(patterns, pattern)
+                    if len(patterns) >= MAX_PATTERNS:
+                        raise OverflowError
+                    number = patterns[pattern] = len(patterns)
                 if items > 3 and mark[3]:
                     began = log_index - mark[3] + 1, mark[4] if items > 4 else 0
-                    records += pack(entries, elapsed_ms, client, number + FIRST_PATTERN, *began)
+                    records += pack(entries, elapsed_ms, client, number + FIRST_PATTERN, *began, text)
                 else:
-                    records += pack(entries, elapsed_ms, client, number + FIRST_PATTERN, 0, 0)
+                    records += pack(entries, elapsed_ms, client, number + FIRST_PATTERN, 0, 0, text)
                 start, entries, elapsed_ms = end, 0, 0
         except (LookupError, TypeError, OverflowError, struct.error):
             del records[size:]
@@ -115,7 +153,7 @@ class QueryRecorder:
         self._has_overflowed |= abs(time_ms - self._time_ms) > MAX_STEP_MS
         if not self._has_overflowed:
             pattern = UNSUMMARIZED if has_rows else NO_ROWS_PATTERN
-            self._records += RECORD.pack(log_index - self._log_index, time_ms - self._time_ms, 0, pattern, 0, 0)
+            self._records += RECORD.pack(log_index - self._log_index, time_ms - self._time_ms, 0, pattern, 0, 0, 0)
         self._log_index, self._time_ms = log_index, time_ms
 
     def finish(self) -> QuerySummary:
@@ -125,36 +163,30 @@ class QueryRecorder:
         for offset in range(RECORD.size):  # in blocks of their own, since each has other frequencies
             blocks.append(compressor.compress(records[offset :: RECORD.size]))
             blocks.append(compressor.flush(zstandard.COMPRESSOBJ_FLUSH_BLOCK))
-        clients, texts, patterns = self._defined
+        texts = self._texts.added
         return QuerySummary(
             self._start_ms,
             len(records) // RECORD.size,
             b"".join(blocks) + compressor.flush(),
-            list(islice(self._clients, clients, None)),
-            list(islice(self._texts, texts, None)),
-            list(islice(self._patterns, patterns, None)),
+            self._clients.added,
+            [],
+            list(islice(self._patterns, self._earlier_patterns, None)),
+            zstandard.compress(msgspec.msgpack.encode(texts)) if texts else b"",
         )
 
     def _client(self, in_entry: dict[int, int], number: int, user: str, address: str) -> int:
         if (found := self._clients.get((user, address))) is None:
-            found = self._define(self._clients, (user, address), user, address)
+            found = self._clients.define((user, address), len(user) + len(address))
         if number < 0:  # earlier releases define positive ones, which later entries need too
             in_entry[number] = found
         return in_entry[number]
 
     def _text(self, in_entry: dict[int, int], number: int, text: str) -> int:
         if (found := self._texts.get(text)) is None:
-            found = self._define(self._texts, text, text)
+            found = self._texts.define(text, len(text))
         if number < 0:
             in_entry[number] = found
         return in_entry[number]
-
-    def _define(self, numbers: dict[T, int], value: T, *strings: str) -> int:
-        size = self._dictionary_bytes + DEFINITION_BYTES + sum(map(len, strings))
-        if size > MAX_DICTIONARY_BYTES:
-            raise OverflowError
-        self._dictionary_bytes = size
-        return numbers.setdefault(value, len(numbers))
 
 
 def _with_effects(pattern: tuple[int, ...], effects: Sequence[RawEffect]) -> tuple[int, ...]:

@@ -105,12 +105,13 @@ export function BusiestTables({ tables }: { tables: TableStatsRow[] }) {
 }
 
 export function Events({ events }: { events: EventRow[] }) {
-  if (!events.length) return <p class="muted">Nothing yet. Backups, drills and restores are listed here.</p>;
+  if (!events.length)
+    return <p class="muted">Nothing yet. Backups, drills, restores and destructive queries are listed here.</p>;
   return (
     <ul class="list">
       {events.map(event => (
         <li key={event.id}>
-          <Pill tone={/failed|cancelled/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
+          <Pill tone={/failed|cancelled|destructive/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
           <span class="grow truncate" title={event.message}>
             {outcome(event)}
           </span>

@@ -1005,6 +1005,7 @@ export interface UndoJob {
   undo: string | null;
   taken_back: UndoneQuery[];
   more_queries: number;
+  table_ids?: number[];
   unknown_origin?: number;
   kept: string[];
   more_kept: number;
@@ -1061,6 +1062,16 @@ export interface UnselectedWrites {
 export interface UserRow {
   id: string;
   password: boolean | null;
+}
+
+export interface Variants {
+  text: string;
+  time: string;
+  until: string;
+  queries: number;
+  inserted: number;
+  changed: number;
+  deleted: number;
 }
 
 export interface VaultDocument {
@@ -1135,6 +1146,7 @@ export interface WriteRow {
   changes: ChangeRow[];
   addresses?: number;
   largest?: LargestQuery;
+  variants?: Variants;
 }
 
 export interface WritesReport {

@@ -42,7 +42,14 @@ function omissionsOf(job: UndoJob): string[] {
     Object.entries(counts).map(
       ([reason, rows]) => `${label}: ${plural(rows, 'row')} ${SKIP_REASONS[reason] ?? reason}.`,
     );
+  const restore = job.equivalent_restore;
   return [
+    ...(restore
+      ? [
+          `Nobody has written to ${restore.table} since, so a restore gives the same rows much faster: ` +
+            `rewinddb restore --to ${restore.to} -i ${restore.table} --replace`,
+        ]
+      : []),
     ...job.warnings,
     ...skips('Skipped', job.skipped),
     ...skips('Among the reverted', job.partly_skipped),

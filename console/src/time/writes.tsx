@@ -37,7 +37,7 @@ async function loadWrites(since: string, options: object, signal: AbortSignal): 
 function Line({ write }: { write: WriteRow }) {
   const isOfRows = write.inserted + write.changed + write.deleted > 0;
   const mayUndo = isAdmin.value || write.user === session.value?.user;
-  const { largest } = write;
+  const { largest, variants } = write;
   const changes = write.changes
     .map(({ change, what, name }) => (OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`))
     .join(', ');
@@ -63,6 +63,12 @@ function Line({ write }: { write: WriteRow }) {
         <code class="muted">{write.text}</code>
         {largest && (
           <a href={mayUndo ? urlOf(largest.query) : undefined}>Largest query: {plural(largest.rows, 'row')}</a>
+        )}
+        {variants && (
+          <span class="muted">
+            All variants of this statement, which name other fields: {plural(variants.queries, 'query', 'queries')}{' '}
+            {describeCounts(variants)} until {formatTime(msOf(variants.until), true)}
+          </span>
         )}
         {write.changes.map(one => one.bring_back && <code key={one.name}>{one.bring_back}</code>)}
       </div>

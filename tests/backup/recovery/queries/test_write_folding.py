@@ -13,7 +13,7 @@ DROP = CatalogChange(DROPPED, TABLE, "shop.old")
 
 def write(grouper, entry, text="update", user="shop", changes=()):
     form, rows = (QueryForm.ALONE, {}) if changes else (QueryForm.ONE_ROW, {1: [0, 1, 0]})
-    grouper.add(QueryId(entry), Origin(user, f"host {entry}", text), form, entry, entry, rows, changes)
+    grouper.add(QueryId(entry), Origin(user, f"host {entry}", text), form, entry, entry * 1000, rows, changes)
     grouper.trim()
 
 

@@ -64,7 +64,8 @@ class RandomTraffic(ScriptedHistory):
 
     def _query(self) -> WritingQuery:
         rng = self.rng
-        return WritingQuery(rng.choices(USERS, (9, 2, 1))[0], rng.choice(ADDRESSES), f"query {rng.randrange(3)}")
+        text = f"query {rng.randrange(3)}" if rng.random() < 0.7 else f"save({{{rng.choice('aaabcdefgh')}}})"
+        return WritingQuery(rng.choices(USERS, (9, 2, 1))[0], rng.choice(ADDRESSES), text)
 
     def _table(self) -> int:
         return self.rng.choice(list(self.tables.values()))

@@ -8,15 +8,25 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import zstandard
 
-from rewinddb.backup.recovery.queries import large_write_samples, large_writes, write_groups, write_series
+from rewinddb.backup.recovery.queries import (
+    large_write_samples,
+    large_writes,
+    variant_records,
+    write_groups,
+    write_series,
+    write_variants,
+)
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading import history, local_filters, summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
-from rewinddb.backup.vaults.format import query_summaries
+from rewinddb.backup.vaults.format import key_filters, query_summaries
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.query_summaries import QuerySummary
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
 from rewinddb.server.jobs.pipe import NullPipe
@@ -42,8 +52,12 @@ def test_answers_are_those_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.Mo
     past = RandomTraffic(tmp_path, seed, 300)
     rng, source = past.rng, past.store_with(has_vault=seed % 2 == 0)
     monkeypatch.setattr(summary_reader, "BATCH_RECORDS", rng.choice((50, 10_000)))
-    monkeypatch.setattr(query_summaries, "MAX_DICTIONARY_BYTES", rng.choice((3000, 1 << 20, 1 << 20)))
+    monkeypatch.setattr(query_summaries, "MAX_DICTIONARY_BYTES", rng.choice((200, 1 << 20)))
     monkeypatch.setattr(write_series, "FIRST_RECORDS", 10)
+    monkeypatch.setattr(query_summaries, "MAX_PATTERNS", rng.choice((30, 8192, 8192)))
+    for module in (write_variants, variant_records):
+        monkeypatch.setattr(module, "MAX_TEXTS", 4)
+    monkeypatch.setattr(write_variants, "BURST_QUERIES", 8)
     expected = list(past.answers(source, seed, 4))
 
     def compare() -> None:
@@ -180,6 +194,28 @@ def test_log_is_read_if_its_summary_is_unusable(tmp_path: Path, pause_ms: int) -
         content[-1][-1][2] = b"no records"
         past.vault.delete(name)
         past.vault.put(name, msgspec.msgpack.encode(content))
+    assert find_writes(request, NullPipe()) == expected
+
+
+def as_of_release_0_8(found: KeyFilter) -> KeyFilter:
+    """Its records have no text, and its patterns have. This log has one text."""
+    summary = found.queries
+    records = zstandard.compress(zstandard.decompress(summary.records)[: 24 * summary.count])
+    earlier = QuerySummary(
+        summary.start_ms, summary.count, records, summary.clients, summary.defined_texts(), summary.patterns
+    )
+    return msgspec.structs.replace(found, queries=None, earlier_queries=earlier)
+
+
+@pytest.mark.slow
+def test_summaries_of_release_0_8_are_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    past, describe = routine(tmp_path, 90), key_filters.describe_entries
+    _, summarized = past.ship((1, 30), (31, 90))
+    request = FindWrites(filter=WritesFilter(**EVER), source=source_of({"vault": past.access}))
+    expected = find_writes(request, NullPipe())
+    monkeypatch.setattr(key_filters, "describe_entries", lambda *arguments: as_of_release_0_8(describe(*arguments)))
+    add_vault_filters(past.vault)
+    past.damage(summarized)
     assert find_writes(request, NullPipe()) == expected
 
 
