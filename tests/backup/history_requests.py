@@ -136,7 +136,10 @@ def read_row_histories(job: Fields, pipe: Any = None) -> Any:
 
 
 def read_catalog(job: Fields, pipe: Any = None) -> Any:
-    return _run(rebuild_jobs.read_catalog, rebuild_jobs.ReadCatalog, job, pipe)
+    """Leaves out the estimates, which depend on the key filters."""
+    found = _run(rebuild_jobs.read_catalog, rebuild_jobs.ReadCatalog, job, pipe)
+    del found["rebuild_costs"]
+    return found
 
 
 def rebuild_table(job: Fields, pipe: Any = None) -> Any:

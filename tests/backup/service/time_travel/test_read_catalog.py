@@ -29,7 +29,6 @@ def test_users_and_unfinished_restores_are_hidden(tmp_path: Path) -> None:
         "effects": as_json(effects),
         "has_copies": False,
         "unchanged_since": {"1": 1, "2": 1},
-        "rebuild_costs": {"1": 0, "2": 0},
     }
     past.damage(name)
     with pytest.raises(UnfitArchive, match="`--to index:1`"):
