@@ -177,17 +177,17 @@ def _traffic(
     for number in range(entries):
         time_ms += rng.expovariate(RATE / 1000)
         table_id, origin = origins[int(rng.random() * len(origins))]
-        if is_orm:
-            table_id, origin = tables[name := rng.choice(BUSY_TABLES[:2])], mark("app", *_orm_origin(rng, name))
+        if is_orm and table_id != orders:  # the rows of the accidents are written as often as on a tidy day
+            table_id, origin = tables[name := rng.choice(BUSY_TABLES[1:3])], mark("app", *_orm_origin(rng, name))
         yield int(time_ms), accidents.get(number) or [(*put(table_id, int(rng.random() * ROWS)), origin)]
 
 
 def _orm_origin(rng: random.Random, table: str) -> tuple[int, str]:
     """Returns the host and the text of a save. Its connection is short, so it comes from any of many hosts.
 
-    A document of `orders` has each optional field half of the time. One of the other table is keyed by user IDs.
+    A document of one table has each optional field half of the time. One of the other table is keyed by user IDs.
     """
-    if table == "orders":
+    if table == BUSY_TABLES[1]:
         present = rng.getrandbits(len(OPTIONAL_FIELDS)) or 1
         fields = [field for bit, field in enumerate(OPTIONAL_FIELDS) if present >> bit & 1]
     else:

@@ -13,12 +13,12 @@ from typing import Final
 
 import click
 
-from benchmarks.busy_day import TASKS, measure_vault, serving
+from benchmarks.busy_day import PAST_ROW, TASKS, measure_vault, serving
 from benchmarks.busy_day_history import build
 from benchmarks.tables import print_columns, print_row
 
 ROUNDS: Final = 2
-SEARCHES: Final = [task for task in TASKS if task != "`undrop`"]  # which cannot be repeated
+SEARCHES: Final = [task for task in TASKS if task not in (PAST_ROW, "`undrop`")]
 
 
 @click.command(help=__doc__)
