@@ -30,7 +30,7 @@ from rewinddb.consensus.flush_policy import FlushPolicy
 from rewinddb.consensus.node import Node, NodeListeners
 from rewinddb.migration.replication.logins import SourceLogins
 from rewinddb.model.effect import Effect, encode
-from rewinddb.model.effect_types import CreateIndex, SystemEffect
+from rewinddb.model.effect_types import CreateIndex, ReviveTable, SystemEffect
 from rewinddb.model.issue import Issue
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.clients import Clients
@@ -484,6 +484,8 @@ class Assembly:
         if index := CreateIndex.of(effect):
             self.jobs_table.index_build_started(index.index_id)
             self.features.backups.restored_indexes.on_index_created(self.index_builds.wake)
+            self.index_builds.wake()
+        elif ReviveTable.includes(effect):
             self.index_builds.wake()
         elif document := SystemEffect.of(effect):
             self.features.collection_changed(document.collection)

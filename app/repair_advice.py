@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.app.salvage import REPLACEMENT_DIR
+from rewinddb.storage.checking import DROPPED_SUFFIX
 
 REJOINED_DIR: Final = "rejoined"  # not REPLACEMENT_DIR, which would start a cluster of its own
 
@@ -42,6 +43,7 @@ class RepairAdvice:
         servers = "the server" if self.is_alone else "the members"
         return self._as_last_resort(
             f"Dropping {names} permits the repair: start {servers}, save what is readable, drop, and repair again."
+            + (" A table that is dropped already goes by itself at that start." if DROPPED_SUFFIX in names else "")
         )
 
     def use_new_copy(self, names: str) -> str:

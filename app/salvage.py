@@ -1,6 +1,6 @@
 """Saves the readable tables of damaged rows, for a repair that has neither a sound checkpoint nor a vault.
 
-That loses nothing if the damage lies in an index or a dropped table.
+That loses nothing if the damage lies in an index, or in a dropped table whose rows are not kept.
 
 Invariant: no row is skipped. A table is copied whole, or the log drops it, or the rows are not replaced. A server
 that cannot start in order to drop a table gets a separate data directory with the complete ones.
@@ -47,7 +47,7 @@ class UnreadableTables(Corrupt):
 
     def __init__(self, catalog: Catalog, table_ids: set[int]) -> None:
         self.table_ids = table_ids
-        self.names = ", ".join(sorted(table_name(catalog, catalog.tables[one]) for one in table_ids))
+        self.names = ", ".join(sorted(table_name(catalog, catalog.stored_table(one)) for one in table_ids))
         super().__init__(f"Not all rows of {self.names} are readable.")
 
 
@@ -61,7 +61,7 @@ def salvage(
     incomplete = incomplete_tables(damaged)
     copy_rows(damaged, rows, incomplete, partial(progress, "rows"))
     rebuilt = _replay(rows, entries_after, last_index, progress)
-    if lost := incomplete & rebuilt.catalog.tables.keys():
+    if lost := incomplete & rebuilt.catalog.stored_tables.keys():  # a kept one would be revived without its rows
         raise UnreadableTables(rebuilt.catalog, lost)
     build_indexes(rows, progress)
     return rebuilt

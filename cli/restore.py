@@ -171,7 +171,7 @@ def _restore_into_server(
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *row.get("opened", ()), *format_gap_lines(row)]
-        output.done([*row["lines"], *previews, *notes], row)
+        output.done([*row["lines"], *previews, *_format_method(row, "would be"), *notes], row)
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
@@ -179,10 +179,22 @@ def _restore_into_server(
         *format_missing_keys(row.get("not_there", ())),
         *row.get("opened", ()),
         *format_gap_lines(row),
+        *_format_method(row, "were"),
         f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])} in {row['seconds']:.2f} seconds, {rate}",
         "restore successful",
     ]
     output.done(lines, row)
+
+
+def _format_method(row: Row, verb: str) -> list[str]:
+    """Says which tables an undrop takes from the server's storage, and which it copies from the history."""
+    revived, is_undrop = row.get("revived", []), row["to"].startswith("before-drop:") and "into" not in row
+    if not revived:
+        return [f"The rows {verb} copied from the history."] if is_undrop else []
+    others = (
+        f" Those of the other tables {verb} copied from the history." if len(revived) < len(row["restored"]) else ""
+    )
+    return [f"No rows of {', '.join(revived)} {verb} copied, because the server has kept them.{others}"]
 
 
 def _format_preview(effect: Row, keys: list[Any] | None) -> list[str]:

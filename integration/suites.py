@@ -27,6 +27,7 @@ EXTENDED = (
     "test_healthy_cases.py*",
     "test_histories.py::test_server_agrees_with_model?[02-9]]",  # CI runs one seed on a new server, and every rule
     "test_histories.py::*aged *]",
+    "test_histories.py::test_model_notices*",
     "test_install.py*",
     "test_load_generator.py*",
     "test_many_feeds.py*",
@@ -51,6 +52,7 @@ EXTENDED = (
     "test_cutover_crashes.py::*-source]",
     "test_feed_order.py::*steps_down?soft]",
     "test_histories.py::test_constraints_agree_with_model",
+    "test_histories.py::test_kept_tables*",
     "test_histories.py::test_erasure_follows_rows*",
     "test_index_reads.py::*4294967296]",
     "test_replication_clocks.py::*-3600]",

@@ -10,8 +10,10 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Final, TypeVar, cast
 
+import msgspec
+
 from rewinddb.model.effect import Effect, Kind
-from rewinddb.model.effect_types import named
+from rewinddb.model.effect_types import KeepTable, named
 
 MAX_REPLAYED_EFFECTS: Final = 512  # after more changes, the next snapshot copies all tables
 
@@ -55,6 +57,30 @@ class Database:
     tables: dict[str, Table] = field(default_factory=dict)
 
 
+@dataclass(frozen=True, slots=True)
+class KeptTable:
+    """A dropped table whose rows are still stored (`model/kept_tables`).
+
+    Attributes:
+        table, database_name: as they were just before the drop. That database may be gone.
+        log_index, time_ms: of the drop.
+        row_bytes: an estimate.
+    """
+
+    table: Table
+    database_name: str
+    log_index: int
+    time_ms: int
+    row_bytes: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.database_name}.{self.table.name}"
+
+    def keep_effect(self) -> Effect:
+        return KeepTable(self.table.table_id, msgspec.to_builtins(self, builtin_types=(bytes,)))
+
+
 class Catalog:
     """The catalog at one log index. `next_id` is above every ID ever given to a table or index."""
 
@@ -63,6 +89,7 @@ class Catalog:
         self.databases_by_uuid: dict[str, Database] = {}
         self.tables: dict[int, Table] = {}
         self.tables_by_uuid: dict[str, Table] = {}
+        self.kept: dict[int, KeptTable] = {}  # by table ID; these are not in `tables`
         self.index_tables: dict[int, int] = {}  # index ID -> table ID
         self.system: dict[str, dict[str, dict[str, Any]]] = {}  # collection -> key -> document
         self.next_id = 1
@@ -74,7 +101,7 @@ class Catalog:
 
     def take_over(self, other: Catalog) -> None:
         """Replaces the contents by those of `other`, which must not be used again. The dicts keep their identity."""
-        for name in ("databases", "databases_by_uuid", "tables", "tables_by_uuid", "index_tables", "system"):
+        for name in ("databases", "databases_by_uuid", "tables", "tables_by_uuid", "kept", "index_tables", "system"):
             getattr(self, name).clear()
             getattr(self, name).update(getattr(other, name))
         self.compiled_hooks.clear()
@@ -86,8 +113,21 @@ class Catalog:
         return self.system.get(collection, {})
 
     def name_of(self, table: Table) -> str:
-        """The table's name, as `database.table`."""
-        return f"{self.databases_by_uuid[table.database].name}.{table.name}"
+        """The name of a live or kept table, as `database.table`."""
+        return f"{self.database_name(table)}.{table.name}"
+
+    def database_name(self, table: Table) -> str:
+        kept = self.kept.get(table.table_id)
+        return self.databases_by_uuid[table.database].name if kept is None else kept.database_name
+
+    @property
+    def stored_tables(self) -> dict[int, Table]:
+        """The live and the kept tables by ID, for code that copies or checks a whole state."""
+        return self.tables | {table_id: kept.table for table_id, kept in self.kept.items()}
+
+    def stored_table(self, table_id: int) -> Table:
+        """A live or kept table. Raises KeyError."""
+        return self.tables.get(table_id) or self.kept[table_id].table
 
     def index(self, index_id: int) -> tuple[Table, Index]:
         """An index with its table. Raises KeyError."""
@@ -181,6 +221,20 @@ class Catalog:
             if table.database in self.databases_by_uuid:
                 self._own_database(table.database).tables.pop(table.name, None)
 
+    def _keep_table(self, table_id: int, record: dict[str, Any]) -> None:
+        """Also recreates a kept table in a catalog that is being loaded, where there is nothing to drop."""
+        self._drop_table(table_id)
+        self.kept[table_id] = msgspec.convert(record, KeptTable, builtin_types=(bytes,))
+
+    def _revive_table(self, table_id: int, *fields: Any) -> None:
+        self._create_table(table_id, *fields)
+        for index in self.kept.pop(table_id).table.indexes.values():
+            self._create_index(table_id, index.index_id, index.name, index.definition)
+        self.next_id += 1  # as for any new table, so that the IDs show the order in which tables appeared
+
+    def _release_table(self, table_id: int) -> None:
+        del self.kept[table_id]
+
     def _alter_table(self, table_id: int, changes: dict[str, Any]) -> None:
         table = self._own_table(table_id)
         changes = dict(changes)
@@ -230,7 +284,7 @@ class _Fork(Catalog):
         self.databases, self.databases_by_uuid = base.databases.copy(), base.databases_by_uuid.copy()
         self.tables, self.tables_by_uuid = base.tables.copy(), base.tables_by_uuid.copy()
         self.index_tables, self.system = base.index_tables.copy(), base.system.copy()
-        self.next_id, self.revision = base.next_id, base.revision
+        self.next_id, self.revision, self.kept = base.next_id, base.revision, base.kept.copy()
         self._owned: set[int | str] = set()  # table IDs and database UUIDs
         self._owned_collections: set[str] = set()
 
@@ -276,6 +330,9 @@ _HANDLERS: Final[dict[object, Callable[..., None]]] = {
     Kind.RENAME_DATABASE: Catalog._rename_database,
     Kind.CREATE_TABLE: Catalog._create_table,
     Kind.DROP_TABLE: Catalog._drop_table,
+    Kind.KEEP_TABLE: Catalog._keep_table,
+    Kind.REVIVE_TABLE: Catalog._revive_table,
+    Kind.RELEASE_TABLE: Catalog._release_table,
     Kind.ALTER_TABLE: Catalog._alter_table,
     Kind.SET_WRITE_HOOK: Catalog._set_write_hook,
     Kind.CREATE_INDEX: Catalog._create_index,

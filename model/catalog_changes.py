@@ -51,6 +51,8 @@ DERIVED_COLLECTIONS: Final = frozenset(
         "expected_constraints",
         "expected_schemas",
         "unique_audit",
+        "kept_tables",
+        "protected_history",
     }
 )
 """The collections whose changes are not reported."""

@@ -38,6 +38,9 @@ class Kind(IntEnum):
     DROP_TABLE = 21
     ALTER_TABLE = 22
     SET_WRITE_HOOK = 23
+    KEEP_TABLE = 24
+    REVIVE_TABLE = 25
+    RELEASE_TABLE = 26
     CREATE_INDEX = 30
     DROP_INDEX = 31
     RENAME_INDEX = 32
@@ -171,6 +174,20 @@ class CreateTable(TableEffect, kind=Kind.CREATE_TABLE):
 
 class DropTable(TableEffect, kind=Kind.DROP_TABLE):
     pass
+
+
+class KeepTable(DropTable, kind=Kind.KEEP_TABLE):
+    """A drop that leaves the rows and index entries in storage; see `model/kept_tables`."""
+
+    record: dict[str, Any]  # a `catalog.KeptTable`
+
+
+class ReviveTable(CreateTable, kind=Kind.REVIVE_TABLE):
+    """Creates a table that has the ID, the UUID, the rows and the indexes of a kept one."""
+
+
+class ReleaseTable(TableEffect, kind=Kind.RELEASE_TABLE):
+    """Deletes the rows and index entries of a kept table."""
 
 
 class AlterTable(TableEffect, kind=Kind.ALTER_TABLE):

@@ -26,3 +26,6 @@ JOB_FEATURES: Final = (UNDO_SELECTIONS, UNDO_VALUES)
 
 LOG_STRETCHES: Final = "log stretches"
 """Never refused: changefeed positions name their stretch (`model/stretches`) once all members report it."""
+
+KEPT_TABLES: Final = "kept tables"
+"""Never refused: a dropped table keeps its rows (`model/kept_tables`) once all members report it."""

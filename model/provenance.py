@@ -3,7 +3,8 @@
 Invariant: a fact is recorded in the log entry that makes it true. Records outlive their tables, the recovery window and
 the rows of jobs. Earlier releases keep them, as they keep any system document, but add none.
 
-Tables are identified by ID. A restore always allocates a new one, while it may reuse a UUID.
+Tables are identified by ID. A restore that copies a table allocates a new one, while it may reuse a UUID. A revived
+table (`model/kept_tables`) keeps both.
 """
 
 from __future__ import annotations
@@ -52,6 +53,20 @@ class Source(Document, frozen=True, kw_only=True, omit_defaults=True):
         return cls(table_id=table_id, uuid=uuid, as_of=as_of, copied_after=copied_after, keys=listed)
 
 
+class Revival(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """The return of a kept table.
+
+    Attributes:
+        after: the last log index before it.
+        next_id: the ID that a copy would have got, which orders it among the creations of tables.
+        replaces: the ID of the table whose name it took.
+    """
+
+    after: int
+    next_id: int
+    replaces: int | None = None
+
+
 class Provenance(Enum):
     """Whether a table's `sources` are all that it has. Unless they are RECORDED, it may be a copy even without any."""
 
@@ -82,6 +97,7 @@ class TableRecord(Document, frozen=True, kw_only=True, omit_defaults=True):
     is_fork: bool = False
     has_unknown_source: bool = False
     created_ms: int | None = None
+    revivals: tuple[Revival, ...] = ()
 
     @classmethod
     def of(cls, table: Table, is_complete: bool) -> TableRecord:
@@ -132,6 +148,13 @@ def copy_effect(
     if (database := catalog.databases_by_uuid.get(table.database)) and not database.uuid.startswith(SCRATCH_UUID):
         record = record.named(f"{database.name}.{table.name}")
     return (record if replaces is None else replace(record, replaces=replaces.table_id)).put(catalog)
+
+
+def revival_effect(catalog: Catalog, table: Table, after: int, replaces: Table | None) -> Effect:
+    """Records that a kept table returns. It belongs in the entry that revives it."""
+    record = record_of(catalog, table)
+    revival = Revival(after=after, next_id=catalog.next_id, replaces=None if replaces is None else replaces.table_id)
+    return replace(record, revivals=(*record.revivals, revival)).put(catalog)
 
 
 def forget_keys_effects(catalog: Catalog) -> Iterator[Effect]:
@@ -207,8 +230,9 @@ class _ProvenanceEffects:
         """The history still has an evicted record for as long as it has the table's rows."""
         keys = paced(list(self._catalog.documents(TABLE_RECORDS.name)), self._maybe_yield)
         records = {one.table_id: one for key in keys if (one := TABLE_RECORDS.get(self._catalog, key))} | self._written
-        kept: set[int | None] = {*self._catalog.tables, *self._written}
+        kept: set[int | None] = {*self._catalog.tables, *self._catalog.kept, *self._written}
         for record in paced(records.values(), self._maybe_yield):
             kept.update((record.replaces, *(source.table_id for source in record.sources)))
+            kept.update(revival.replaces for revival in record.revivals)
         evictable = sorted(table_id for table_id in records if table_id not in kept)
         yield from (TABLE_RECORDS.delete(str(table_id)) for table_id in evictable[:-MAX_DROPPED_RECORDS])

@@ -156,8 +156,12 @@ class TableDefinition(Struct, frozen=True, kw_only=True):
 
     def create_effect(self, table_id: int, uuid: str, database: str, name: str) -> Effect:
         """The first step of a copy: a table that accepts any rows."""
-        options = {**self.settings, "shards": self.shards}
-        return CreateTable(table_id, uuid, database, name, self.primary_key, options)
+        return CreateTable(table_id, uuid, database, name, self.primary_key, self.options)
+
+    @property
+    def options(self) -> dict[str, Any]:
+        """The `Table.options` of a new copy, which has no constraints yet."""
+        return {**self.settings, "shards": self.shards}
 
     def index_effects(self, table_id: int, allocate_id: Callable[[], int]) -> list[Effect]:
         """The second step, which is cheaper after the rows."""

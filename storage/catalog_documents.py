@@ -20,7 +20,10 @@ from rewinddb.model.effect_types import (
     CreateTable,
     DatabaseEffect,
     IndexEffect,
+    KeepTable,
     PutSystem,
+    ReleaseTable,
+    ReviveTable,
     SetWriteHook,
     SystemEffect,
     TableEffect,
@@ -35,6 +38,8 @@ from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW
 TABLES_LOW: Final = b"c2"
 TABLES_HIGH: Final = b"c3"  # the indexes follow
 INDEXES_HIGH: Final = b"c4"
+KEPT_LOW: Final = b"c5"
+KEPT_HIGH: Final = b"c6"
 NEXT_ID_KEY: Final = b"c9"
 
 _ENCODER: Final = msgspec.msgpack.Encoder(order="deterministic")
@@ -51,6 +56,10 @@ def table_key(table_id: int) -> bytes:
 
 def sindex_key(table_id: int, index_id: int) -> bytes:
     return struct.pack(">2sII", b"c3", table_id, index_id)
+
+
+def kept_key(table_id: int) -> bytes:
+    return struct.pack(">2sI", KEPT_LOW, table_id)
 
 
 def system_key(collection: str, key: str) -> bytes:
@@ -111,11 +120,29 @@ def save_system(changes: WriteSet, catalog: Catalog, collection: str, key: str) 
         changes.put(system_key(collection, key), encoded)
 
 
+def save_kept(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
+    """Stages the documents of a table that was just kept or revived. One document describes a kept table whole."""
+    if (kept := catalog.kept.get(table_id)) is None:
+        table = catalog.tables[table_id]
+        changes.delete(kept_key(table_id))
+        save_table(changes, catalog, table_id)
+    else:
+        table = kept.table
+        changes.put(kept_key(table_id), _ENCODER.encode([kept.keep_effect()]))
+        changes.delete(table_key(table_id))
+    for index in table.indexes.values():
+        save_sindex(changes, catalog, table_id, index.index_id)
+
+
 def save_changed(changes: WriteSet, catalog: Catalog, effect: Effect) -> None:
     """Stages the document changed by a catalog effect. A dropped table's document is deleted with its rows."""
     match named(effect):
         case DatabaseEffect(uuid):
             save_database(changes, catalog, uuid)
+        case KeepTable(table_id) | ReviveTable(table_id):
+            save_kept(changes, catalog, table_id)
+        case ReleaseTable(table_id):
+            changes.delete(kept_key(table_id))
         case CreateTable(table_id) | AlterTable(table_id) | SetWriteHook(table_id):
             save_table(changes, catalog, table_id)
         case IndexEffect(table_id, index_id):
@@ -139,6 +166,7 @@ def creation_effects(catalog: Catalog) -> list[Effect]:
             effects += _sindex_effects(table_id, index)
     for collection, documents in catalog.system.items():
         effects += [PutSystem(collection, key, document) for key, document in documents.items()]
+    effects += [kept.keep_effect() for kept in catalog.kept.values()]
     return list(map(tuple, effects))  # a manifest stores them, and its encoder takes only plain tuples
 
 
@@ -150,6 +178,8 @@ def save_catalog(changes: WriteSet, catalog: Catalog) -> None:
         save_table(changes, catalog, table.table_id)
         for index in table.indexes.values():
             save_sindex(changes, catalog, table.table_id, index.index_id)
+    for table_id in catalog.kept:
+        save_kept(changes, catalog, table_id)
     for collection, keys in catalog.system.items():
         for key in keys:
             save_system(changes, catalog, collection, key)
@@ -177,6 +207,10 @@ def is_obsolete(catalog: Catalog, effect: Effect) -> bool:
     match named(effect):
         case DatabaseEffect(uuid):
             return (uuid in catalog.databases_by_uuid) == CreateDatabase.includes(effect)
+        case ReviveTable(table_id, database=database):
+            return table_id not in catalog.kept or database not in catalog.databases_by_uuid
+        case ReleaseTable(table_id):
+            return table_id not in catalog.kept
         case CreateTable(table_id, database=database):
             return table_id in catalog.tables or database not in catalog.databases_by_uuid
         case TableEffect(table_id) if table_id not in catalog.tables:

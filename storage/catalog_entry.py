@@ -25,15 +25,17 @@ MIN_RUN_IDS: Final = 8  # fewer tables and indexes with adjacent IDs are deleted
 _KEYS_BY_ID: Final[tuple[Callable[[int], bytes], ...]] = (
     table_prefix, sindex_prefix, count_key, ready_key, omitted_key, table_key, lambda table_id: sindex_key(table_id, 0),
 )  # fmt: skip
-_DROPS: Final = frozenset((Kind.DROP_TABLE, Kind.DROP_DATABASE))
+_DROPS: Final = frozenset((Kind.DROP_TABLE, Kind.DROP_DATABASE, Kind.RELEASE_TABLE))
 
 
 def dropped_tables(catalog: Catalog, effect: RawEffect) -> Sequence[Table]:
-    """The tables that an effect drops. It must not be obsolete."""
+    """The tables whose rows an effect deletes. It must not be obsolete."""
     if effect[0] not in _DROPS:
         return ()
     if effect[0] == Kind.DROP_TABLE:
         return (catalog.tables[effect[1]],)
+    if effect[0] == Kind.RELEASE_TABLE:
+        return (catalog.kept[effect[1]].table,)
     return list(catalog.databases_by_uuid[effect[1]].tables.values())
 
 
@@ -105,7 +107,8 @@ class CatalogEntry:
         """
         dropped_ids = {table.table_id for table in tables}
         dropped_ids |= {index.index_id for table in tables for index in table.indexes.values()}
-        all_ids = sorted(dropped_ids.union(self.catalog.tables, self.catalog.index_tables))
+        kept_ids = [index.index_id for kept in self.catalog.kept.values() for index in kept.table.indexes.values()]
+        all_ids = sorted(dropped_ids.union(self.catalog.tables, self.catalog.index_tables, self.catalog.kept, kept_ids))
         deleted_ids: set[int] = set()
         for is_dropped, group in groupby(all_ids, dropped_ids.__contains__):
             if is_dropped and len(run := list(group)) >= MIN_RUN_IDS:

@@ -19,7 +19,15 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
 from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
-from rewinddb.storage.catalog_documents import INDEXES_HIGH, NEXT_ID_KEY, TABLES_HIGH, TABLES_LOW, load_catalog
+from rewinddb.storage.catalog_documents import (
+    INDEXES_HIGH,
+    KEPT_HIGH,
+    KEPT_LOW,
+    NEXT_ID_KEY,
+    TABLES_HIGH,
+    TABLES_LOW,
+    load_catalog,
+)
 from rewinddb.storage.engine import scan
 from rewinddb.storage.frozen_copy import stand_in
 from rewinddb.storage.layout import PREFIX_BYTES, STARTUP_RANGES, count_key, prefix_end, sindex_prefix, table_prefix
@@ -30,6 +38,7 @@ from rewinddb.storage.rocks_options import RocksSettings
 SETTINGS: Final = RocksSettings(cache_bytes=8 << 20)
 STEP_BYTES: Final = 256 << 10
 STEP_ROWS: Final = 256
+DROPPED_SUFFIX: Final = " (dropped)"
 _END: Final = b"\xff"
 
 Steps = Generator[int, None, None]
@@ -137,14 +146,15 @@ def affected_objects(directory: Path, name: str, scratch: Path) -> Generator[int
 
 
 def table_name(catalog: Catalog, table: Table) -> str:
-    return f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
+    """Names a live or kept table for a report of damage."""
+    return catalog.name_of(table) + (DROPPED_SUFFIX if table.table_id in catalog.kept else "")
 
 
 def _objects(catalog: Catalog) -> Iterator[tuple[bytes, str]]:
     """Yields the key prefix and the description of each table and index."""
-    for table in catalog.tables.values():
+    for table in catalog.stored_tables.values():
         yield table_prefix(table.table_id), f"the table {table_name(catalog, table)}"
-    for table in catalog.tables.values():
+    for table in catalog.stored_tables.values():
         for index in table.indexes.values():
             yield sindex_prefix(index.index_id), f"the index {index.name} of {table_name(catalog, table)}"
 
@@ -180,8 +190,8 @@ class KeyScan:
         return self.position == _END
 
     def read(self, reader: RocksReader) -> Steps:
-        for key, _ in scan(reader, TABLES_LOW, TABLES_HIGH):
-            table_id = int.from_bytes(key[len(TABLES_LOW) :], "big")
+        documents = chain(scan(reader, TABLES_LOW, TABLES_HIGH), scan(reader, KEPT_LOW, KEPT_HIGH))
+        for table_id in sorted(int.from_bytes(key[-4:], "big") for key, _ in documents):
             yield from self._read_others(reader, table_prefix(table_id))
             yield from self._read_table(reader, table_id)
         yield from self._read_others(reader, _END)
@@ -206,7 +216,7 @@ class KeyScan:
         if is_whole and count != (stored := int.from_bytes(reader.get(count_key(table_id)) or b"", "big")):
             self.position = low
             load_catalog(reader, catalog := Catalog())
-            name = table_name(catalog, catalog.tables[table_id])
+            name = table_name(catalog, catalog.stored_table(table_id))
             raise Miscounted(f"the table {name} has {count} rows, but {stored} were counted")
         if is_whole and self._with_digests:
             self.digests[table_id] = sha256(contents.digest() + lengths.digest()).hexdigest()

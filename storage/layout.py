@@ -4,6 +4,7 @@
     c2 table_id                  catalog: a table
     c3 table_id index_id         catalog: a secondary index
     c4 collection 0 key          catalog: a system document
+    c5 table_id                  catalog: a kept table, which also has its rows, index entries, count and markers
     c9                           catalog: the next free ID
     i index_id  key pk tag       secondary index entry -> primary key bytes
     i index_id  FF kind pk       a row that the index omits -> 01

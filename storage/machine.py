@@ -39,7 +39,9 @@ from rewinddb.model.effect import (
     packed_contents,
 )
 from rewinddb.model.effect_types import (
+    CreateTable,
     DropIndex,
+    DropTable,
     Kind,
     PutSystem,
     RawEffect,
@@ -57,6 +59,8 @@ from rewinddb.storage.layout import (
     count_key,
     omitted_key,
     ready_key,
+    sindex_prefix,
+    table_prefix,
 )
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
@@ -72,7 +76,7 @@ STEP_EFFECTS: Final = 128  # effects of a large entry between two checks of the 
 BARRIER_COLLECTION: Final = "storage_comparisons"
 """A change of these system documents is reported to listeners before any later entry is applied."""
 _STORAGE_KINDS: Final = frozenset(
-    (Kind.CREATE_TABLE, Kind.DROP_TABLE, Kind.DROP_DATABASE, Kind.CREATE_INDEX, Kind.DROP_INDEX)
+    (*CreateTable.kinds, *DropTable.kinds, Kind.RELEASE_TABLE, Kind.DROP_DATABASE, Kind.CREATE_INDEX, Kind.DROP_INDEX)
 )
 
 
@@ -616,7 +620,12 @@ class Machine:
                 self._add_sindex(effect[1], effect[2])
             elif kind == Kind.DROP_INDEX:
                 self.store.drop_index(*self.catalog.index(effect[2]))
-                self._tables[effect[1]].remove(self._drop_sindex(effect[2]))
+                self._tables[effect[1]].remove(sindex := self._detach_sindex(effect[2]))
+                self.dropped[sindex.prefix] = self._counts.get(sindex.table_id, 0)
+            elif kind == Kind.KEEP_TABLE:
+                self._detach_table(self.catalog.tables[effect[1]])
+            elif kind == Kind.REVIVE_TABLE:
+                self._attach_table(self.catalog.kept[effect[1]].table)
         self.catalog.apply(effect)
 
     def _announce_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:
@@ -628,11 +637,33 @@ class Machine:
             self.on_catalog(effect)
 
     def _drop_table(self, table: Table) -> None:
+        """Forgets a live or kept table, whose rows are being deleted."""
+        if table.table_id in self._tables:
+            self._detach_table(table)
+        rows = self.dropped[table_prefix(table.table_id)] = self._counts.pop(table.table_id, 0)
+        for index in table.indexes.values():
+            self.dropped[sindex_prefix(index.index_id)] = rows
+        self._touched.add(table.table_id)
+
+    def _detach_table(self, table: Table) -> None:
+        """Ends all reads, writes and index builds of a table. Its row count stays."""
         self.store.drop_table(table)
         for index in table.indexes.values():
-            self._drop_sindex(index.index_id)
-        self.dropped[self._tables.pop(table.table_id).prefix] = self._counts.pop(table.table_id, 0)
-        self._touched.add(table.table_id)
+            self._detach_sindex(index.index_id)
+        del self._tables[table.table_id]
+
+    def _attach_table(self, table: Table) -> None:
+        """Takes a kept table into use again. As after a restart, the stored markers say which indexes are complete."""
+        self._tables[table.table_id] = indexed = IndexedTable(table.table_id)
+        for index in table.indexes.values():
+            sindex = Sindex(table.table_id, index.index_id, self._stored(ready_key(index.index_id)))
+            self._sindexes[index.index_id] = sindex
+            indexed.sindexes.append(sindex)
+            if sindex.is_ready:
+                self._require_omitted_rows(sindex, index)
+            else:
+                self._builder.add(sindex)
+        self.store.readiness_changed()
 
     # --- secondary indexes
 
@@ -644,16 +675,17 @@ class Machine:
 
     def require_omitted_rows(self, sindex: Sindex) -> None:
         """Makes `build_step` list the rows that a ready index omits, unless they are known."""
-        index, marker = self.catalog.index(sindex.index_id)[1], omitted_key(sindex.index_id)
+        self._require_omitted_rows(sindex, self.catalog.index(sindex.index_id)[1])
+
+    def _require_omitted_rows(self, sindex: Sindex, index: Index) -> None:
+        marker = omitted_key(sindex.index_id)
         if lists_omitted_rows(index.definition) and not has_omitted_rows(index, self.engine.get(marker)):
             self._omitted_builder.add(OmittedRows(sindex.table_id, sindex.index_id))
 
-    def _drop_sindex(self, index_id: int) -> Sindex:
+    def _detach_sindex(self, index_id: int) -> Sindex:
         self._builder.forget(index_id)
         self._omitted_builder.forget(index_id)
-        sindex = self._sindexes.pop(index_id)
-        self.dropped[sindex.prefix] = self._counts.get(sindex.table_id, 0)
-        return sindex
+        return self._sindexes.pop(index_id)
 
     def _compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""

@@ -23,7 +23,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
-from rewinddb.model.effect_types import RawEffect
+from rewinddb.model.effect_types import CreateTable, DropTable, RawEffect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.packed_rows import unpack_rows
 from rewinddb.storage.catalog_documents import is_obsolete
@@ -142,7 +142,7 @@ class PendingWrites:
             if kind == PUT_ROWS:
                 self._packed.setdefault(effect[1], []).append((log_index, names, effect[2]))
                 continue
-            if kind == Kind.DROP_TABLE:
+            if kind in DropTable.kinds:
                 dropped.append(effect[1])
             elif kind == Kind.DROP_DATABASE:
                 dropped += self._tables_of(effect[1])
@@ -209,7 +209,7 @@ class PendingWrites:
         database = self._store.catalog.databases_by_uuid.get(database_uuid)
         places = {table.table_id: database_uuid for table in database.tables.values()} if database else {}
         for _, effect in self._catalog_effects:
-            if effect[0] == Kind.CREATE_TABLE:
+            if effect[0] in CreateTable.kinds:
                 places[effect[1]] = effect[3]
             elif effect[0] == Kind.ALTER_TABLE and "database" in effect[2]:
                 places[effect[1]] = effect[2]["database"]

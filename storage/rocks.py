@@ -89,6 +89,8 @@ SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
 GAP_SKIPS: Final = 100  # tombstones in one step, which cost more than the seek that avoids them
 MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse scan looks up where it must end
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
+INGEST_PENDING_BYTES: Final = 32 << 30  # of compactions; RocksDB slows down writes at 64 GiB
+BULK_MEMTABLES: Final = 2  # that wait for a flush; RocksDB slows down writes at three
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 
 DAMAGE_HINT: Final = "`rewinddb status` shows how a server with damaged storage is repaired."
@@ -645,13 +647,26 @@ class RocksEngine(RocksReader):
         self._forget()
 
     def check_ingest_room(self) -> None:
-        """Raises Overloaded while compactions are behind, since a file that overlaps others enters level 0."""
-        if self._level0_files() < INGEST_FILES:
+        """Raises Overloaded while compactions are behind. Bulk work must check this before it adds files to level 0.
+
+        RocksDB slows down all writes of an engine together. So bulk work has to wait at half of each limit, or the
+        application's writes would wait with it.
+        """
+        pending_bytes = self._db.property_int_value(PROPERTIES["compaction_pending_bytes"]) or 0
+        if self._level0_files() < INGEST_FILES and pending_bytes < INGEST_PENDING_BYTES:
             return
         if self._db.property_int_value(PROPERTIES["background_errors"]):
             raise NoSpace("the storage engine cannot compact its files", "Check the disk, and free space on it.")
         COMPACTIONS.resume()
         raise Overloaded("the storage engine is behind with its compactions")
+
+    def check_bulk_write_room(self) -> None:
+        """Like `check_ingest_room`, for bulk writes, which must also leave the application a memtable to fill."""
+        if (self._db.property_int_value("rocksdb.num-immutable-mem-table") or 0) >= BULK_MEMTABLES:
+            if self._db.property_int_value(PROPERTIES["background_errors"]):
+                return  # the flushes have stopped, and the write reports why
+            raise Overloaded("the storage engine is behind with its flushes")
+        self.check_ingest_room()
 
     def _level0_files(self) -> int:
         return int(self._db.property_value("rocksdb.num-files-at-level0") or 0)

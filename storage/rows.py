@@ -172,6 +172,10 @@ class Store(ABC):
         self.require_table(table_id)
         return self._counts.get(table_id, 0)
 
+    def stored_count(self, table_id: int) -> int:
+        """Like `count`, for one of `Catalog.stored_tables`."""
+        return self._counts.get(table_id, 0)
+
     def index_ready(self, index_id: int) -> bool:
         """Whether a secondary index is complete on this replica."""
         sindex = self._sindexes.get(index_id)

@@ -1,4 +1,4 @@
-"""Copies the catalog and the rows out of a damaged storage directory, without indexes and dropped tables."""
+"""Copies the catalog and the rows out of a damaged storage directory, without indexes and released tables."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def readable_state(
 
 def incomplete_tables(reader: CheckpointReader) -> set[int]:
     """Returns the IDs of the tables whose rows are unreadable, or do not match their stored count."""
-    return {table_id for table_id in reader.catalog.tables if _count(reader, table_id) != reader.count(table_id)}
+    return {one for one in reader.catalog.stored_tables if _count(reader, one) != reader.count(one)}
 
 
 def _count(reader: CheckpointReader, table_id: int) -> int | None:
@@ -61,7 +61,7 @@ def copy_rows(reader: CheckpointReader, target: Path, without: set[int], on_rows
 
     `on_rows` receives the number of copied rows, and their total.
     """
-    table_ids, load = sorted(reader.catalog.tables.keys() - without), BulkLoad(target)
+    table_ids, load = sorted(reader.catalog.stored_tables.keys() - without), BulkLoad(target)
     copied, total = 0, sum(map(reader.count, table_ids))
     try:
         for block in (block for table_id in table_ids for block in reader.blocks(table_id)):

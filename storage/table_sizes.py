@@ -64,7 +64,7 @@ class TableSizes:
     ) -> dict[int, float]:
         owners = {
             prefix: table_id
-            for table_id, table in catalog.tables.items()
+            for table_id, table in catalog.stored_tables.items()
             if count(table_id)
             for prefix in (table_prefix(table_id), *(sindex_prefix(one.index_id) for one in table.indexes.values()))
         }
@@ -94,6 +94,16 @@ class TableSizes:
             budget -= PROBE_BYTES + sum(len(entry) + ROW_COST_BYTES for part in parts for entry in part)
             self._serial += 1
             samples[prefix] = _Sample(sum(map(_mean_stored_bytes, parts)) / max(len(parts), 1), files, self._serial)
+
+
+def estimate_row_bytes(reader: Reader, table_id: int, rows: int) -> int:
+    """Estimates the bytes of a table's rows, uncompressed. For most small tables, it reads only two rows."""
+    low = table_prefix(table_id)
+    ends = [row for reverse in (False, True) for row in reader.scan_chunk(low, prefix_end(low), 1, reverse)[1]]
+    if (rough := max(map(len, ends), default=0) * rows) < FULL_READ_BYTES:
+        return rough
+    sizes = [len(entry) for part in _sample(reader, low, rows) for entry in part]
+    return sum(sizes) * rows // max(len(sizes), 1)
 
 
 def _apportion(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict[bytes, float]:

@@ -11,7 +11,10 @@ from rewinddb.app.storage_files import open_storage
 from rewinddb.backup.service.declared.service import DeclaredBackups
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
+from rewinddb.backup.service.erasure.member import PURGES
+from rewinddb.backup.service.erasure.request import ERASURES
 from rewinddb.backup.service.erasure.service import ErasureService
+from rewinddb.backup.service.kept_tables import KeptTables
 from rewinddb.backup.service.startup import create_backup_service
 from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.time_travel.cache import create_time_travel
@@ -25,9 +28,10 @@ from rewinddb.branches.service import create_branch_service
 from rewinddb.branches.table import branches_table
 from rewinddb.migration.cutover.service import CutoverService
 from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES
-from rewinddb.migration.replication.ownership import OWNERSHIP
+from rewinddb.migration.replication.ownership import HOLDING, OWNED, OWNERSHIP, ROLLING_BACK, UNBLOCKING, is_in_state
 from rewinddb.migration.replication.service import create_replication
 from rewinddb.migration.source_jobs.service import SourceJobs
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.succession import SUCCESSION
 from rewinddb.server.cluster.service import ClusterService
@@ -91,6 +95,12 @@ class Features:
         self.backups.connect_source(SourceJobs(context, self.backups, self.replication))
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
 
+        self._kept_tables = KeptTables(
+            context,
+            checkpoints,
+            obstacles=[_purge_obstacle, _migration_obstacle],
+            needs_space=lambda: context.cluster.is_out_of_space() or cluster.snapshots.missing_bytes() > 0,
+        )
         self.integrity = IntegrityService(
             context, cluster, storage.files.record, self._integrity_ports(storage, on_fatal)
         )
@@ -136,6 +146,7 @@ class Features:
         """Returns what must be called every second."""
         return [
             self.backups.tick,
+            self._kept_tables.tick,
             self.succession.tick,
             self.declared_backups.tick,
             self._context.documents.queues.tick,
@@ -217,3 +228,15 @@ class Features:
         self.integrity.files_replaced()
         self._close_snapshots()
         self._readers.renew_checkpoints()
+
+
+def _purge_obstacle(catalog: Catalog) -> str:
+    """A table that is kept during a purge could hold the bytes of rows that were erased before its drop."""
+    is_running = any(job.purge and not job.dry_run and job.finished is None for job in ERASURES.all(catalog).values())
+    return "a purge is running" if is_running or catalog.documents(PURGES.name) else ""
+
+
+def _migration_obstacle(catalog: Catalog) -> str:
+    """A revival logs no rows, so it could not be replicated to RethinkDB."""
+    is_migrating = catalog.documents(SOURCES.name) or is_in_state(catalog, HOLDING, OWNED, ROLLING_BACK, UNBLOCKING)
+    return "a migration from RethinkDB is not finished" if is_migrating else ""

@@ -45,6 +45,7 @@ from rewinddb.model.documents import put_effect, replace, to_datum
 from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.effect_types import DeleteSystem
 from rewinddb.model.formatting import format_time
+from rewinddb.model.kept_tables import release_effects
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.stretches import inheriting_effects
 from rewinddb.model.succession import Ancestry, Succession, TermEnds, succession_of
@@ -193,7 +194,7 @@ def separation_effects(
     Without one, the directory is a copy, in which row expiry is paused. Live replication ends, unless the new cluster
     `keeps_source`. `claimed_url` is a location that already has the new cluster's label.
     """
-    effects = delete_foreign_members(catalog, cluster_id)
+    effects = [*delete_foreign_members(catalog, cluster_id), *release_effects(catalog)]
     if not predecessor:
         effects += pause_effects(catalog.tables.values())
     for collection in (*CLUSTER_LOCAL_COLLECTIONS, *job_collections(catalog)):

@@ -34,12 +34,15 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 
 def selected_tables(catalog: Catalog, selection: Sequence[str]) -> list[Table]:
-    """Returns the selected tables, sorted by ID. Raises UnfitArchive for an unknown name."""
-    tables = sorted(catalog.tables.values(), key=lambda table: table.table_id)
+    """Returns the selected tables, sorted by ID. Raises UnfitArchive for an unknown name.
+
+    Kept tables are selected by their last names. An undrop after the backup logs no rows, so without them a restore
+    to a later target would lack the table.
+    """
     if not selection:
-        return tables
-    named = {(catalog.databases_by_uuid[table.database].name, table.name): table for table in tables}
-    chosen = []
+        return sorted(catalog.stored_tables.values(), key=lambda table: table.table_id)
+    named = {(catalog.database_name(table), table.name): table for table in catalog.tables.values()}
+    chosen = [one.table for one in catalog.kept.values() if one.database_name in selection or one.name in selection]
     for name in selection:
         database, _, table_name = name.partition(".")
         if database not in catalog.databases:
@@ -56,16 +59,22 @@ def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool
     if everything:
         return effects
     ids = {table.table_id for table in tables}
-    databases = {table.database for table in tables}
-    kept = []
+    databases = _databases_of(catalog, tables)
+    selected = []
     for effect in effects:
         match named(effect):
             case DatabaseEffect(uuid) if uuid not in databases:
                 continue
             case TableEffect(table_id) if table_id not in ids:
                 continue
-        kept.append(effect)
-    return kept
+        selected.append(effect)
+    return selected
+
+
+def _databases_of(catalog: Catalog, tables: Sequence[Table]) -> set[str]:
+    """Returns the UUIDs of the tables' databases. A kept table returns into the one that has its database's name."""
+    names = set(map(catalog.database_name, tables))
+    return {database.uuid for name, database in catalog.databases.items() if name in names}
 
 
 def excluded_tables(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[int, str], ...]:
@@ -80,7 +89,7 @@ def excluded_tables(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[in
 
 def excluded_databases(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[str, str], ...]:
     """Returns the UUIDs and names of the databases that have none of `tables`."""
-    held = {table.database for table in tables}
+    held = _databases_of(catalog, tables)
     databases = catalog.databases.values()
     return tuple(sorted((one.uuid, one.name) for one in databases if one.uuid not in held and not is_scratch(one)))
 

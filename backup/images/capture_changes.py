@@ -52,7 +52,7 @@ def capture_changes(
     limit, total_rows, total_bytes = RateLimit(max_bytes_per_s), 0, 0
     with closing(BlockWriter(vault)) as writer:
         for table_id, items in groupby(changes.keys, itemgetter(0)):
-            table = checkpoint.catalog.tables[table_id]
+            table = checkpoint.catalog.stored_table(table_id)
             for number, (keys, rows) in enumerate(_blocks(checkpoint, table_id, map(itemgetter(1), items))):
                 stored += writer.write(f"{directory}/{table.uuid}/{number:08d}", table_id, keys, rows)
                 written[table_id] += len(rows) - rows.count(DELETED)
@@ -97,11 +97,11 @@ def _table_image(
     checkpoint: CheckpointReader, previous: TableImage, blocks: list[ImageBlock], written: int
 ) -> TableImage:
     """Builds a manifest entry. The sizes of replaced rows are unknown, so they are taken to be the table's average."""
-    table, rows = checkpoint.catalog.tables[previous.table_id], checkpoint.count(previous.table_id)
+    table, rows = checkpoint.catalog.stored_table(previous.table_id), checkpoint.count(previous.table_id)
     unchanged_bytes = previous.row_bytes * (rows - written) // max(previous.rows, 1)
     return replace(
         previous,
-        database=checkpoint.catalog.databases_by_uuid[table.database].name,
+        database=checkpoint.catalog.database_name(table),
         name=table.name,
         rows=rows,
         row_bytes=unchanged_bytes + sum(block.row_bytes for block in blocks),

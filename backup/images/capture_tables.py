@@ -62,7 +62,7 @@ def _table_image(image: CheckpointReader, table: Table, stored: list[StoredBlock
     return TableImage(
         table.table_id,
         table.uuid,
-        image.catalog.databases_by_uuid[table.database].name,
+        image.catalog.database_name(table),
         table.name,
         rows,
         sum(one.block.row_bytes for one in stored),

@@ -44,7 +44,8 @@ def capture_entries(
             limit.wait(sum(map(len, heads)) + sum(map(len, tails)), heartbeat)
 
     for table in tables:
-        indexes = reader.catalog.tables[table.table_id].indexes.values() if keeps_entries(vault, table) else ()
+        live = reader.catalog.tables.get(table.table_id)  # a kept table is rarely revived, so its entries are left out
+        indexes = live.indexes.values() if live and keeps_entries(vault, table) else ()
         ready = [index.index_id for index in indexes if is_reusable(reader, index)]
         stored = (store_entries(vault, f"{directory}/{table.uuid}", one, paced(one)) for one in ready)
         yield replace(table, indexes=tuple(stored))

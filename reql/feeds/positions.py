@@ -45,7 +45,7 @@ INITIALIZING: Final = Progress(0)  # the feed has not delivered all initial valu
 
 
 class FeedSource(NamedTuple):
-    """What a feed selects its rows from. IDs are never reused, unlike names. 0 is the primary index."""
+    """What a feed selects its rows from. An ID never passes to another table, unlike a name. 0 is the primary index."""
 
     table_id: int
     index_id: int = 0

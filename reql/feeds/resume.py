@@ -14,6 +14,7 @@ from rewinddb.model.catalog import Table
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList, keyed_digest
 from rewinddb.model.errors import ReqlError, ReqlPermissionError, ReqlQueryLogicError
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.provenance import record_of
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.hub import hub_of
@@ -53,6 +54,11 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
     if part is None:
         raise _replaced(table)
     progress = part.progress
+    # An undropped table may have its old ID. The feed would miss the changes of any table that had the name meanwhile.
+    if progress != INITIALIZING and any(
+        progress.log_index <= one.after for one in record_of(env.data.catalog, table).revivals
+    ):
+        raise _replaced(table)
     if check_replayable(env, position, progress, until, needs_old_rows=True):
         check_erased_keys(env, {table.table_id: table.name}, progress, until)
     if part.source is None and got_its_name(env, table.table_id, progress.next_entry, until):

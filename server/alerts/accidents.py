@@ -23,6 +23,7 @@ from rewinddb.model.formatting import format_time, plural
 from rewinddb.server.alerts import DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
 from rewinddb.server.data.destructive_queries import DAY_MS, DROPPED, FINDINGS, DestructiveQueries, DestructiveQuery
+from rewinddb.server.data.protected_history import accident_effects
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments
 
@@ -75,7 +76,7 @@ class AccidentReporter:
         is_recoverable: IsRecoverable,
         seconds: MonotonicClock,
     ) -> None:
-        queries.on_found = self._record
+        queries.on_found, queries.on_protected = self._record, self._protect
         self._queries = queries
         self._documents = documents
         self._propose = propose
@@ -90,7 +91,10 @@ class AccidentReporter:
         grown, now_s = self._queries.take_unrecorded(), self._seconds()
         if not self._documents.is_leader():
             self._burst = {}
+            self._queries.running.forget()
             return
+        if effects := self._queries.running.update_effects(self._documents.catalog(), self._documents.now_ms()):
+            self._protect(effects)
         if grown:
             self._record(grown)
         if not self._burst:
@@ -110,16 +114,24 @@ class AccidentReporter:
             lambda failure: log.warning("could not record that %s (%s)", _summary(findings[0]), failure.value)
         )
 
+    def _protect(self, effects: list[Effect]) -> None:
+        maybeDeferred(self._propose, effects).addErrback(
+            lambda failure: log.warning("could not record which history running queries need (%s)", failure.value)
+        )
+
     def _report(self, catalog: Catalog) -> Iterator[Effect]:
-        shapes, accidents = dict(SHAPES.all(catalog)), []
+        shapes, accidents, protected = dict(SHAPES.all(catalog)), [], []
         for found in sorted(FINDINGS.all(catalog).values(), key=lambda found: found.time_ms):
             history = shapes.get(found.shape, ShapeHistory())
             if not found.is_reported and not history.is_routine(found):
                 log.warning("destructive query: %s", self._describe(found))
                 accidents.append(found)
                 self._reported.append(found.key)
+            if found.is_reported or found in accidents[-1:]:
+                protected.append(found.first_index)
             shapes[found.shape] = history.including(found)
             yield FINDINGS.delete(found.key)
+        yield from accident_effects(catalog, protected, self._documents.now_ms())
         newest = sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_REMEMBERED:]
         yield from SHAPES.changes(catalog, dict(newest))
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]

@@ -21,7 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
-from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES, LOG_STRETCHES
+from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES, KEPT_TABLES, LOG_STRETCHES
 from rewinddb.model.stretches import StretchList
 from rewinddb.server.system_tables.server_info import SERVERS
 
@@ -45,6 +45,7 @@ FEATURES: Final = (
     CUT_OVERS,
     CONFIRMS_RELEASE,
     LOG_STRETCHES,
+    KEPT_TABLES,
     *GATED_FEATURES,
     *JOB_FEATURES,
 )

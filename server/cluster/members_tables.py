@@ -19,7 +19,9 @@ from msgspec import UNSET, UnsetType
 
 from rewinddb.model import documents
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.features import KEPT_TABLES
 from rewinddb.model.features_in_use import features_in_use
+from rewinddb.model.kept_tables import KEEPING
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.cluster import Cluster
@@ -195,6 +197,10 @@ def _add(cluster: Cluster, change: RowChange, members: Mapping[int, Member], may
         raise ReqlOpFailedError(
             f"The cluster uses {' and '.join(missing)}, which this server's version does not support.  Upgrade it, or "
             "set `features.allow_with_older_members` on the members."
+        )
+    if KEPT_TABLES not in member.features and change.catalog.documents(KEEPING.name):
+        raise ReqlOpFailedError(
+            "The cluster's log has the drop of a large table, which this server's version cannot apply.  Upgrade it."
         )
     used = msgspec.structs.replace(document, used_by=server_id)
     change.effects += [

@@ -14,6 +14,7 @@ from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, encode
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
+from rewinddb.model.kept_tables import release_effects
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.cluster.members import delete_foreign_members
@@ -41,6 +42,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "ended_replication",
     "alerts",
     "destructive_queries",
+    "protected_history",
     BARRIER_COLLECTION,
 )
 """Collections of system documents that are meaningless outside the old cluster, besides those of jobs."""
@@ -54,6 +56,7 @@ def copy_effects(catalog: Catalog, cluster_id: str, keeps_schedules: bool = True
     Row expiry is paused, since it would at once delete the rows whose time has passed since the copied state.
     """
     effects = [*delete_foreign_members(catalog, cluster_id), *pause_effects(catalog.tables.values())]
+    effects += release_effects(catalog)
     for database in scratch_databases(catalog):
         effects += drop_effects(database)
     for collection in (

@@ -14,19 +14,21 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final
 
-from rewinddb.model.catalog import Table
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect
 from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
+from rewinddb.server.data.protected_history import PROTECTIONS, RunningWrites
 
 MIN_ROWS: Final = 1000
 MIN_SHARE: Final = 0.25  # of the table's rows
 MAX_KEYS: Final = 100_000  # 8 MB; a later row counts each time that it is written
 DAY_MS: Final = 86_400_000
 DROPPED: Final = "dropped"
+PROTECTED_BYTES: Final = 1 << 20  # of new versions; from here or MIN_ROWS on, a running query keeps its history
 RECORD_GROWTH: Final = 1.25  # a finding is recorded again when its rows have grown by this factor
 
 
@@ -58,8 +60,21 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
     def key(self) -> str:
         return f"{self.query} {self.name}"
 
+    @property
+    def first_index(self) -> int:
+        return QueryId.parse(self.query).entry
+
 
 FINDINGS: Final = Collection("destructive_queries", DestructiveQuery)  # those that await their report
+
+
+def protected_entries(catalog: Catalog, since_ms: int) -> set[int]:
+    """Returns the log indexes before which a checkpoint is needed for the accidents since a time."""
+    return {
+        *(one.first_index for one in PROTECTIONS.all(catalog).values() if one.time_ms >= since_ms),
+        *(found.first_index for found in FINDINGS.all(catalog).values()),
+        *(kept.log_index for kept in catalog.kept.values()),
+    }
 
 
 @dataclass(slots=True)
@@ -73,6 +88,7 @@ class Tally:
     changed: int = 0
     distinct: int = 0
     keys: set[int] = field(default_factory=set)  # hashes of the first ones, since a query may write a row many times
+    written_bytes: int = 0
     recorded_rows: int = 0
     is_drop: bool = False
 
@@ -80,10 +96,16 @@ class Tally:
     def rows(self) -> int:
         return min(self.distinct, self.total_rows)
 
+    @property
+    def is_destructive(self) -> bool:
+        return self.is_drop or self.rows >= max(MIN_ROWS, MIN_SHARE * self.total_rows)
+
     def add(self, effects: Sequence[RawEffect]) -> None:
         deleted = list(map(itemgetter(0), effects)).count(DELETE_ROW)
         self.deleted += deleted
         self.changed += len(effects) - deleted
+        if not deleted:
+            self.written_bytes += sum(map(len, map(itemgetter(3), effects)))
         fresh = set(map(hash, map(itemgetter(2), effects))) - self.keys
         self.distinct += len(fresh)
         if len(self.keys) < MAX_KEYS:
@@ -95,6 +117,8 @@ class DestructiveQueries:
 
     def __init__(self, rows: LiveRows, now_ms: Callable[[], int], newest_index: Callable[[], int]) -> None:
         self.on_found: Callable[[Sequence[DestructiveQuery]], None] = lambda findings: None
+        self.on_protected: Callable[[list[Effect]], None] = lambda effects: None
+        self.running = RunningWrites()
         self._rows = rows
         self._now_ms = now_ms
         self._newest_index = newest_index
@@ -106,15 +130,15 @@ class DestructiveQueries:
         return list(findings.values())
 
     def count_rows(self, query: WritingQuery, effects: Sequence[RawEffect]) -> Sequence[Tally]:
-        """Counts effects that change or delete existing rows. Returns the tallies that are destructive."""
-        destructive = {}
+        """Counts effects that change or delete existing rows. Returns the large tallies, destructive or not."""
+        large = {}
         if isinstance(query, ClientQuery):
             for table_id, group in groupby(effects, itemgetter(1)):
                 if (tally := self._tally(query, table_id)) is not None:
                     tally.add(list(group))
-                    if tally.rows >= max(MIN_ROWS, MIN_SHARE * tally.total_rows):
-                        destructive[table_id] = tally
-        return list(destructive.values())
+                    if tally.rows >= MIN_ROWS or tally.written_bytes >= PROTECTED_BYTES:
+                        large[table_id] = tally
+        return list(large.values())
 
     def count_drops(self, query: WritingQuery | None, effects: Sequence[Effect]) -> Sequence[Tally]:
         """Like `count_rows`, for a change of the catalog. A client's change drops at most one table or database."""
@@ -132,7 +156,9 @@ class DestructiveQueries:
     def record(self, query: WritingQuery, tallies: Sequence[Tally], *, is_last: bool) -> None:
         """Makes findings of destructive tallies, once the counted effects have been proposed."""
         newest = QueryId(self._newest_index())
-        for tally in tallies:
+        if tallies and query.entry and isinstance(query, ClientQuery):
+            self._protect(query, is_last=is_last)
+        for tally in (one for one in tallies if one.is_destructive):
             query_id = newest if tally.is_drop or not query.entry else QueryId(query.entry, query.position)
             found = _finding(query, query_id, tally, is_final=is_last)
             self._unrecorded[found.key] = found
@@ -143,7 +169,15 @@ class DestructiveQueries:
                 tally.recorded_rows = tally.rows
                 self.on_found([self._unrecorded.pop(found.key)])
 
+    def _protect(self, query: ClientQuery, *, is_last: bool) -> None:
+        if is_last:
+            self.running.ended(query.entry)
+        elif effects := self.running.wrote(self._rows.catalog, query.entry, self._now_ms()):
+            self.on_protected(effects)
+        query.on_last_write = query.on_last_write or partial(self.running.ended, query.entry)
+
     def _record_final(self, found: DestructiveQuery) -> None:
+        self.running.ended(found.first_index)
         self._unrecorded.pop(found.key, None)
         self.on_found([replace(found, is_final=True)])
 

@@ -60,8 +60,9 @@ class DroppedSpaceCollector:
             self._compaction.start(self._compact, engine, _ranges(dead, live))
 
     def _live_prefixes(self) -> set[bytes]:
-        catalog = self._machine.catalog
-        return {*map(table_prefix, catalog.tables), *map(sindex_prefix, catalog.index_tables)}
+        tables = self._machine.catalog.stored_tables
+        indexes = (index.index_id for table in tables.values() for index in table.indexes.values())
+        return {*map(table_prefix, tables), *map(sindex_prefix, indexes)}
 
     async def _compact(self, engine: RocksEngine, ranges: list[tuple[bytes, bytes]]) -> None:
         await self._in_thread(partial(engine.compact, ranges))

@@ -22,7 +22,7 @@ from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, decode_stored, enco
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect, TableEffect
 from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.model.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
-from rewinddb.model.pacing import paced
+from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.provenance import with_provenance_effects
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
@@ -126,6 +126,7 @@ class Replica:
         self.followed = followed
         self.admission = WriteAdmission(log, fibers, self.writers, self._propose_batch)
         self.require_feature = require_feature
+        self.keep_dropped_tables: Callable[[list[Effect], MaybeYield], list[Effect]] = lambda effects, _: effects
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
         schemas = Schemas(self, rows, pending, fibers, self.transactions)
         self.verifying_schema = schemas.verifying
@@ -473,6 +474,7 @@ class Replica:
             lifted.extend(lifted_warnings(self.catalog, paced(effects, maybe_yield)))
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
             effects = with_provenance_effects(self.catalog, effects, maybe_yield, created_ms)
+            effects = self.keep_dropped_tables(effects, maybe_yield)
             drops = self.destructive.count_drops(query, effects)
             position = self._propose(effects, query, are_rows=False)
             if query is not None:
@@ -483,6 +485,11 @@ class Replica:
         for warning in lifted:
             log.warning("%s", warning)
         return result
+
+    def next_index(self) -> int:
+        """Returns the log index that a change of the catalog gets if it is proposed before its fiber yields."""
+        self._close_batch()
+        return self._log.last_index + 1
 
     def erase_rows(self, plan: Callable[[Catalog], list[Effect]], query: WritingQuery, is_inherited: bool) -> None:
         """Like `change_catalog`, for an entry that also deletes rows. It is the next entry when `plan` returns.

@@ -227,7 +227,7 @@ class Comparisons:
 
     def _table_names(self, table_ids: Collection[int]) -> str:
         catalog = self._server.machine.catalog
-        tables = [catalog.tables[table_id] for table_id in table_ids if table_id in catalog.tables]
+        tables = [table for table_id, table in catalog.stored_tables.items() if table_id in table_ids]
         names = sorted(table_name(catalog, table) for table in tables)
         named = names[:MAX_NAMED_TABLES]
         return ", ".join([*named, *(["other tables"] if len(named) < len(table_ids) else [])])

@@ -68,7 +68,7 @@ def add_monitoring(
     def shares() -> dict[int, float]:
         engine = machine.engine
         files = engine.files() if isinstance(engine, RocksEngine) else []
-        return table_sizes.shares(engine, files, machine.catalog, machine.store.count)
+        return table_sizes.shares(engine, files, machine.catalog, machine.store.stored_count)
 
     rpc = MemberRpc(cluster)
     system.audit = AuditNotes(cluster, rpc, context.replica.note).record

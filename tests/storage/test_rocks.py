@@ -685,3 +685,14 @@ def test_reverse_scan_stops_before_the_tombstones_of_its_neighbor(tmp_path: Path
     assert engine.scan_chunk(own, prefix_end(own), limit, reverse=True)[0] == live[::-1][:limit]
     assert engine.sizes()["cache_bytes"] - cached < 100_000  # the neighbor's blocks were not read
     engine.close()
+
+
+def test_bulk_writes_wait_long_before_the_engine_slows_down_all_writes(tmp_path: Path) -> None:
+    engine = RocksEngine(tmp_path / "db", SMALL)
+    engine._db.set_options({"disable_auto_compactions": "true"})
+    with pytest.raises(Overloaded):
+        for number in range(1, rocks.SLOWDOWN_FILES * 2 // 3):
+            engine.check_bulk_write_room()
+            engine.write(WriteSet(), number)
+            engine.flush()
+    engine.close()

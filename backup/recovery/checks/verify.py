@@ -432,9 +432,10 @@ def compare_with_manifest(found: CheckpointReader, image: BaseState, vault: Vaul
     if found.applied_index != image.log_index:
         yield f"it is at log index {found.applied_index}, not {image.log_index}"
     tables = {table.table_id: table for table in image.tables}
-    for table_id in sorted({*tables, *found.catalog.tables}):
+    stored = found.catalog.stored_tables
+    for table_id in sorted({*tables, *stored}):
         table = tables.get(table_id)
-        if table is None or table_id not in found.catalog.tables:
+        if table is None or table_id not in stored:
             yield f"table number {table_id} is in one and not in the other"
             continue
         if table.is_incremental:

@@ -31,7 +31,7 @@ def wrong_indexes(vault: Vault, image: BaseState, rows: Path, progress: Progress
 
     check_and_build_indexes(rows, image_catalog(image), progress)
     with CheckpointReader(rows) as reader:
-        for table in image.tables:
+        for table in image.live_tables:
             stored = {index.index_id: index.blocks for index in table.indexes if index.encoding == ENCODING}
             for name, index in reader.catalog.tables[table.table_id].indexes.items():
                 if index.index_id not in stored:

@@ -23,6 +23,7 @@ from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest, SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
 from rewinddb.backup.recovery.reading.restore_plan import (
+    RestorePlan,
     reporting_damaged_images,
     reporting_damaged_manifests,
     suggesting_workarounds,
@@ -49,13 +50,20 @@ from rewinddb.backup.vaults.format.log import TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
 from rewinddb.backup.vaults.planning.proved_states import Verdict
-from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, LogWalk, parse_recovery_target, resolve_stop
+from rewinddb.backup.vaults.planning.recovery_target import (
+    MAX_TIME_MS,
+    LogWalk,
+    last_drop,
+    parse_recovery_target,
+    resolve_stop,
+)
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps
 from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WINDOW_ENTRIES, Origin
+from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -69,13 +77,17 @@ SMALLER_RESTORE: Final = (
 
 
 class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
-    """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort."""
+    """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort.
+
+    `kept` has those of the request's `kept` tables that are selected, and that the entry after the target dropped.
+    """
 
     plan: dict[str, Any]
     lines: list[str]
     tables: list[PastTable]
     warnings: list[str] = []
     unproved: dict[int, Verdict] | UnsetType = UNSET
+    kept: list[int] = []
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -124,6 +136,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     Attributes:
         names: "db" and "db.table" names; empty for everything.
         skipped: tables among them whose rows are not needed.
+        kept: table ID -> the log index of its drop. The server has these tables' rows as of the entry before that.
         image, history: see `plan_from_vault`.
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
@@ -134,6 +147,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     to: str
     names: list[str] = []
     skipped: list[str] = []
+    kept: dict[int, int] = {}
     image: str | None = None
     history: str | None = None
     keys: list[Any] | None = None
@@ -157,13 +171,20 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         tables = [table for table in tables if str(scan.table_name(table)) not in request.skipped]
         verdicts = judge_tables(source, scan, tables)
         notices = [notice for verdict in verdicts.values() for notice in verdict.notices()]
+        kept = [table.table_id for table in tables if request.kept.get(table.table_id) == state.log_index + 1]
         pipe.send(
             TablesFound(
                 plan=planned.as_plain(),
                 lines=planned.describe(),
                 tables=definitions,
-                warnings=[*planned.notes, *planned.damage_warnings(), *notices],
+                warnings=[
+                    *planned.notes,
+                    *planned.damage_warnings(),
+                    *notices,
+                    *_earlier_drops(request, planned, scan),
+                ],
                 unproved={key: verdict for key, verdict in verdicts.items() if verdict.gap} or UNSET,
+                kept=kept,
             )
         )
         gaps = sorted((one.gap for one in verdicts.values() if one.gap is not None), key=lambda gap: gap["table"])
@@ -177,6 +198,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         local, table_ids = request.source.log, [table.table_id for table in tables]
         must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, table_ids))
         if request.keys is not None or request.scratch is None or (request.is_dry_run and not must_count):
+            return read
+        if not request.is_dry_run and not (tables := [table for table in tables if table.table_id not in kept]):
             return read
         staging = EntryStaging(source)
         total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
@@ -194,6 +217,21 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             staged = staging.stage(tables, request.scratch / "entries", lambda *_: pipe.send(Heartbeat()))
             pipe.send(EntriesStaged(staged, staging.warnings))
     return read
+
+
+def _earlier_drops(request: ReadTables, planned: RestorePlan, scan: TargetScan) -> Iterator[str]:
+    """Warns if a database was emptied table by table, and the history begins in the middle of that."""
+    target, history = parse_recovery_target(request.to, request.source.now_ms), planned.known
+    if target.before_drop is None or target.before_drop.table is not None or not planned.plan.image.log_index:
+        return
+    catalog, database = scan.state.catalog, target.before_drop.database
+    names = {record.name for record in TABLE_RECORDS.all(catalog).values() if record.name.startswith(f"{database}.")}
+    missing = sorted(names - set(map(catalog.name_of, catalog.tables.values())))
+    if missing and last_drop(history.contents, target.before_drop, history.log, target.drop_index).may_follow_others:
+        yield (
+            "The history begins too late to show whether these tables were dropped together with the others, and "
+            f"they are not restored: {', '.join(missing)}."
+        )
 
 
 def _reuses_entries(request: ReadTables, source: RestoreSource, max_entries: int) -> bool:

@@ -1,4 +1,4 @@
-"""Tracks which tables in the log are, for a user, the same table: a restore in place gives it a new table ID."""
+"""Tracks which tables in the log are, for a user, the same table: a restore in place changes its table ID."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, named
+from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, ReviveTable, named
 from rewinddb.model.scratch_databases import is_scratch
 
 RESTORES: Final = "restores"
@@ -45,7 +45,9 @@ class TableReplacements:
         """Processes an entry. `catalog` is the catalog after it."""
         for effect in entry.catalog_effects:
             change = named(effect)
-            if isinstance(change, CreateTable | AlterTable):
+            if isinstance(change, ReviveTable):
+                self._tables.pop(change.table_id, None)  # so that its move into place counts, as that of a copy does
+            elif isinstance(change, CreateTable | AlterTable):
                 if self._add_table(change.table_id, catalog) and isinstance(change, AlterTable):
                     self._restores.append(InPlaceRestore(entry.log_index, change.table_id))
             elif isinstance(change, PutSystem) and change.collection == RESTORES and change.document.get("finished"):

@@ -33,6 +33,7 @@ from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.clock_steps import SkewedRange
@@ -173,6 +174,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         has_units: whether some of the writes belong to atomic queries.
         is_widened: whether the limits of an ID were ignored, because they divide an atomic query.
         divided: the IDs of the whole queries of which only some writes are targeted.
+        unreachable: the IDs of the targeted queries that began before the available log.
         expired_tables: the IDs of the `tables` in which some of the writes are deletions by row expiry.
         unknown_origin: table UUID -> the writes that are not targeted, but may be of the filter's user or address.
         before, between, after: the writes of the same shapes that are not targeted.
@@ -189,6 +191,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     has_units: bool = False
     is_widened: bool = False
     divided: list[str] = []
+    unreachable: list[str] = []
     expired_tables: list[int] = []
     unknown_origin: dict[str, int] = {}
     before: UnselectedWrites = NO_WRITES
@@ -229,6 +232,8 @@ class UndoTargets:
         self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
         self._is_widened = False
         self._divided: set[QueryId] = set()
+        self._unreachable: set[QueryId] = set()
+        self._available = IndexRanges(())
         self._expired_tables: set[int] = set()
         self._unknown_origin: Counter[str] = Counter()
         self.touched = TouchedKeys()
@@ -266,6 +271,7 @@ class UndoTargets:
         origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
         begin = max(first, spans[0].base.log_index)
         for span in spans:
+            self._available = span.log.ranges
             entries = SummaryReader(
                 log=span.log,
                 corrections=self._corrections,
@@ -335,6 +341,7 @@ class UndoTargets:
             has_units=bool(self.units),
             is_widened=self._is_widened,
             divided=list(map(str, sorted(self._divided))),
+            unreachable=list(map(str, sorted(self._unreachable))),
             expired_tables=sorted(self._expired_tables),
             unknown_origin=dict(self._unknown_origin),
             before=self._before,
@@ -388,6 +395,8 @@ class UndoTargets:
             if targeted:
                 self._last, self._named_between = (entry.log_index, number, time_ms), self._named
                 self._first = self._first or self._last
+                if part.query.entry not in self._available and len(self._unreachable) < MAX_LISTED:
+                    self._unreachable.add(part.query)
             if displayed(part.origin).user == EXPIRY_USER:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
 

@@ -29,7 +29,7 @@ from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, row_changes
-from rewinddb.model.effect_types import RowEffect, SingleRowEffect
+from rewinddb.model.effect_types import KeepTable, ReviveTable, RowEffect, SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNMARKED, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, UnknownOrigin, displayed
 from rewinddb.model.scratch_databases import is_scratch
@@ -105,12 +105,14 @@ class _Survey:
     Attributes:
         table_ids: the tables that had the name in it or before it.
         dropped: table ID -> the entry that dropped it, or sys.maxsize if it exists at the end.
+        revived_index: the last entry that revived one of them.
         writes: a heap of (log index, number of writes to the key from there on) for the newest places that have some.
     """
 
     span: HistorySpan
     table_ids: set[int]
     dropped: dict[int, int] = field(default_factory=dict)
+    revived_index: int = 0
     writes: list[tuple[int, int]] = field(default_factory=list)
 
 
@@ -175,6 +177,8 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
         if entry.catalog_effects:
             table_ids.update(_ids_named(scan.catalog, name))
             survey.dropped.update((table.table_id, entry.log_index) for table, _, _ in entry.dropped)
+            if any(one.table_id in table_ids for one in ReviveTable.among(entry.catalog_effects)):
+                survey.revived_index = entry.log_index
         rows = row_changes(filter(SingleRowEffect.includes, entry.effects), table_ids)
         note_writes(entry.log_index, any(written == key for _, written, _ in rows))
     survey.dropped.update((table_id, sys.maxsize) for table_id in table_ids if table_id in scan.catalog.tables)
@@ -193,6 +197,7 @@ def _start_of_newest(surveys: Sequence[_Survey], writes: int) -> int:
     """Returns an entry of the last span after which the key has `writes` writes and is in one table only, or 0."""
     survey = surveys[-1]
     after = survey.span.base.log_index + (WINDOW_ENTRIES if len(surveys) > 1 else 0)  # for their origins
+    after = max(after, survey.revived_index)  # the version that returns there was written earlier
     for log_index, count in sorted(survey.writes, reverse=True):
         writes -= count
         if writes <= 0:
@@ -225,7 +230,7 @@ def _existing(survey: _Survey, key: bytes) -> dict[int, DocumentVersion]:
     """Returns by table the versions in a span's base backup."""
     image = survey.span.base
     catalog = image_catalog(image)
-    visible = {table_id for table_id in survey.table_ids if not _is_being_restored(catalog, table_id)}
+    visible = {one for one in survey.table_ids & catalog.tables.keys() if not _is_being_restored(catalog, one)}
     return {
         table_id: DocumentVersion(
             image.log_index, image.time_ms, EXISTED, table_id, table_name(catalog, catalog.tables[table_id]), row
@@ -241,7 +246,7 @@ def _base_rows(span: HistorySpan, table_ids: Collection[int], key: bytes) -> dic
 
 def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion:
     """Returns the deletion or drop implied by a document's absence from a base backup."""
-    change = DELETED if last.table_id in {table.table_id for table in image.tables} else DROPPED
+    change = DELETED if last.table_id in {table.table_id for table in image.live_tables} else DROPPED
     return DocumentVersion(image.log_index, image.time_ms, change, last.table_id, last.table, None)
 
 
@@ -259,7 +264,12 @@ def _changes(
     catalog = scan.catalog
     unknown = set(catalog.tables) if not span.base.knows_tables else set()  # the document may have existed there
     unfinished = _base_rows(span, {one for one in table_ids if _is_being_restored(catalog, one)}, key)
+    kept = _base_rows(span, table_ids & catalog.kept.keys(), key)  # the rows that a revival brings back
     for entry in scan:
+        if entry.catalog_effects:
+            kept.update((one.table_id, now.get(one.table_id)) for one in KeepTable.among(entry.catalog_effects))
+            revived = table_ids.intersection(one.table_id for one in ReviveTable.among(entry.catalog_effects))
+            unfinished.update((table_id, kept.pop(table_id, None)) for table_id in revived)
         for table_id, write in _writes_in(entry, catalog, table_ids, key, unfinished).items():
             row, was = write.row, now.get(table_id)
             is_first = table_id in unknown and table_id not in now and not write.is_drop

@@ -25,6 +25,7 @@ from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
+from rewinddb.model.kept_tables import reaching_kept_tables
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
@@ -171,7 +172,7 @@ def remove_erased(
     with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
         machine = Machine(engine)
         if found := list(_erased_keys(machine, erased, progress, log)):
-            tables = [machine.catalog.tables[table_id] for table_id in dict(found)]
+            tables = [machine.catalog.stored_table(table_id) for table_id in dict(found)]
             index_ids = {index.index_id for table in tables for index in table.indexes.values()}
             _delete_rows(engine, found, bool(index_ids))
             if wipes:
@@ -186,17 +187,18 @@ def _erased_keys(
     machine: Machine, erased: ErasureList, progress: Progress, log: Log | None
 ) -> Iterator[tuple[int, bytes]]:
     log_index = machine.applied_index
-    for table_id in (one for one in machine.catalog.tables if erased.affects(one, log_index)):
-        is_large = machine.store.count(table_id) > MAX_HASHED_ROWS
+    for table_id in (one for one in machine.catalog.stored_tables if erased.affects(one, log_index)):
+        is_large = machine.store.stored_count(table_id) > MAX_HASHED_ROWS
         if is_large and log is not None and (keys := _logged_keys(log, erased, table_id, log_index)) is not None:
-            yield from ((table_id, key) for key in sorted(keys) if machine.store.get(table_id, key) is not None)
+            stored = (key for key in sorted(keys) if machine.engine.get(table_prefix(table_id) + key) is not None)
+            yield from ((table_id, key) for key in stored)
             continue
         prefix = table_prefix(table_id)
         for done, (key, _) in enumerate(scan(machine.engine, prefix, prefix_end(prefix)), 1):
             if erased.hides(table_id, key[PREFIX_BYTES:], log_index):
                 yield table_id, key[PREFIX_BYTES:]
             if not done % PROGRESS_ROWS:
-                progress("checked", done, machine.store.count(table_id))
+                progress("checked", done, machine.store.stored_count(table_id))
 
 
 def _logged_keys(log: Log, erased: ErasureList, table_id: int, log_index: int) -> set[bytes] | None:
@@ -232,5 +234,6 @@ def _delete_rows(engine: RocksEngine, rows: Iterable[tuple[int, bytes]], has_ind
         from rewinddb.reql.compilation.index_functions import index_function
 
         machine.index_function = index_function
-    machine.apply([(log_index, encode([DeleteRow(*row) for row in rows], 0))])
+    effects = reaching_kept_tables(machine.catalog, [DeleteRow(*row) for row in rows])
+    machine.apply([(log_index, encode(effects, 0))])
     machine.flush()

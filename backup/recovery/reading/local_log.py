@@ -253,8 +253,7 @@ class CheckpointState(BaseState):
     @cached_property
     def tables(self) -> tuple[TableImage, ...]:  # type: ignore[override]
         catalog, counts = self._summary
-        names = catalog.databases_by_uuid
         return tuple(
-            TableImage(table_id, table.uuid, names[table.database].name, table.name, counts.get(table_id, 0), 0, "", ())
-            for table_id, table in sorted(catalog.tables.items())
+            TableImage(one, table.uuid, catalog.database_name(table), table.name, counts.get(one, 0), 0, "", ())
+            for one, table in sorted(catalog.stored_tables.items())
         )

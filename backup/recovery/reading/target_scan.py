@@ -21,8 +21,9 @@ from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import payload_row_changes, written_tables
-from rewinddb.model.effect_types import DropTable
+from rewinddb.model.effect_types import DropTable, ReviveTable
 from rewinddb.model.errors import RewindError, UnfitArchive
+from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.suggestions import did_you_mean
@@ -52,6 +53,7 @@ class TargetScan:
         state: the finished walk, with the catalog and the position at the target.
         touched: table_id -> buckets of entries that may change its rows; at least one does.
         dropped: tables dropped on the way, including those that the base backup does not have.
+        revived: tables revived on the way and not dropped again. The catalog lacks one that the base backup lacks.
         catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
         logged_rows: table_id -> an estimate of the row writes that a replay of that table has to read.
@@ -63,6 +65,13 @@ class TargetScan:
     catalog_buckets: set[int] = field(default_factory=set)
     last_written: dict[int, int] = field(default_factory=dict)
     logged_rows: dict[int, int] = field(default_factory=dict)
+    revived: set[int] = field(default_factory=set)
+
+    def unreachable_tables(self) -> dict[int, str]:
+        """Names the revived tables whose rows are neither in the base backup nor in the log, as with a partial one."""
+        catalog = self.state.catalog
+        records = (TABLE_RECORDS.get(catalog, str(table_id)) for table_id in self.revived - catalog.tables.keys())
+        return {record.table_id: record.name for record in records if record is not None}
 
     def table_name(self, table: Table) -> TableName:
         """Returns a table's name at the target."""
@@ -99,6 +108,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
     """Scans the log up to the target. Raises UnfitArchive or VaultUnavailable."""
     touched: dict[int, set[int]] = {}
     dropped: set[int] = set()
+    revived: set[int] = set()
     catalog_buckets: set[int] = set()
     last_written: dict[int, int] = {}
     logged_rows: Counter[int] = Counter()
@@ -125,9 +135,13 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 logged_rows[table_id] += len(step.effects)
             for drop in DropTable.among(step.effects):
                 dropped.add(drop.table_id)
+                revived.discard(drop.table_id)
+            for revival in ReviveTable.among(step.effects):
+                revived.add(revival.table_id)
+                dropped.discard(revival.table_id)
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
-        return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows)
+        return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows, revived)
 
 
 def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:
@@ -141,6 +155,12 @@ def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Ta
         by_database.setdefault(name.database, []).append(table)
     chosen = []
     for name in requested:
+        for unreachable in scan.unreachable_tables().values():
+            if str(name) in (unreachable, unreachable.partition(".")[0]):
+                raise OutsideHistory(
+                    f"{unreachable} was undropped, and its rows are older than the backup or log that leads there.",
+                    "Restore from a backup of the whole server, or from one that was taken after the undrop.",
+                )
         if name.database not in databases:
             known = sorted(databases)
             raise NotFoundAtTarget(

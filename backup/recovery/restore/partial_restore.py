@@ -168,6 +168,7 @@ def _effects(catalog: Catalog, tables: Sequence[Table], other_databases: Collect
 def _missing_data(parts: PartialRestorePlan, surveys: Sequence[TargetScan], catalog: Catalog) -> MissingData:
     dropped = {table_id for found in surveys for table_id in found.dropped}
     named = dict(item for planned in reversed(parts.planned) for item in planned.plan.image.left_out)
+    named |= {table_id: name for found in surveys for table_id, name in found.unreachable_tables().items()}
     missing = {table_id: name for table_id, name in named.items() if table_id not in {*catalog.tables, *dropped}}
     touched = {table_id for found in surveys for table_id in found.touched}
     others = touched - {*catalog.tables, *dropped, *missing}

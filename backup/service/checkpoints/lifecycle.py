@@ -25,16 +25,21 @@ from rewinddb.backup.service.checkpoints.policy import (
     CheckpointUsage,
     LogPositions,
     PositionedCheckpoint,
+    Retention,
+    RetentionLimits,
     is_due,
-    select_retained,
+    plan_retention,
 )
+from rewinddb.backup.service.checkpoints.window_start import Reason, WindowStart
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import monotonic_seconds
+from rewinddb.server.data.destructive_queries import protected_entries
 from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
+from rewinddb.server.data.protected_history import PROTECTION_MS
 from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
@@ -132,6 +137,8 @@ class CheckpointManager:
         self.is_frozen = self.is_expendable = False
         self.check_links = directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
+        self._protected_bytes = 0  # of that size, the part that the repair of accidents needs
+        self._start = WindowStart(directory.path)
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
@@ -192,6 +199,19 @@ class CheckpointManager:
         return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
 
     @property
+    def protection_ms(self) -> int:
+        """How long this member keeps what the repair of an accident needs; 0 if it cannot at present."""
+        if not self._limits.disk_percent or self.is_branch or self.is_frozen or self._spare_bytes() < 0:
+            return 0
+        return min(self._limits.keep_ms, PROTECTION_MS)
+
+    def describe_start(self) -> str:
+        """Says where the local history begins, and why. Returns "" if it is complete."""
+        if not self._limits.disk_percent:
+            return "This server takes no checkpoints, because `checkpoints.disk_percent` is 0."
+        return self._start.describe(self.oldest)
+
+    @property
     def is_deleting(self) -> bool:
         """Whether `retained` may name files that are gone, or lack the checkpoint that is about to replace them."""
         return self._deleting.is_running
@@ -210,7 +230,7 @@ class CheckpointManager:
         """Called after a snapshot has replaced the applied state."""
         self._snapshots_installed += 1
         self._restart_log_at(self._rows.applied_index + 1)
-        self._refresh()
+        self._refresh(Reason.SNAPSHOT)
         self._measured_s -= MEASURE_INTERVAL_S
         self._taken_s -= MAX_INTERVAL_S
 
@@ -223,7 +243,7 @@ class CheckpointManager:
         self._directory.retains_log = False
         if not self._deleting.is_running and not self._has_delete_failed and self._has_files():
             log.warning("deleting all checkpoints, because the disk is full")
-            self._start_pruning(everything=True)
+            self._start_pruning(everything=Reason.SHORTAGE)
             return True
         return self._deleting.is_running
 
@@ -242,7 +262,7 @@ class CheckpointManager:
         while self._taking.is_running or self._deleting.is_running:
             await sleep(BUSY_POLL_S)
         with self._deleting.running_here():
-            await self._prune(everything=True)
+            await self._prune(everything=Reason.PURGE)
             self._taken_s = self._clocks.seconds()
             if takes_checkpoint and self._limits.disk_percent and self._spare_bytes() >= 0:
                 await self._take()
@@ -298,7 +318,7 @@ class CheckpointManager:
                 await self._in_thread(move)
         finally:
             self._taken_s -= MAX_INTERVAL_S
-            self._refresh()
+            self._refresh(Reason.DAMAGE)
 
     # -- periodic work
 
@@ -320,7 +340,7 @@ class CheckpointManager:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
         if self._spare_bytes() < 0:
             return self._has_files() or self._directory.retains_log
-        return self._has_files() and self.size_bytes > self._max_bytes()
+        return self._has_files() and self.size_bytes > self._max_bytes() + self._protected_bytes
 
     def _has_files(self) -> bool:
         return self._directory.has_files
@@ -328,7 +348,7 @@ class CheckpointManager:
     def _max_bytes(self) -> int:
         return self._disk()[1] * self._limits.disk_percent // 100
 
-    def _start_pruning(self, everything: bool = False) -> None:
+    def _start_pruning(self, everything: Reason | None = None) -> None:
         async def prune() -> None:
             self._has_delete_failed = not await self._attempt(lambda: self._prune(everything))
 
@@ -376,7 +396,7 @@ class CheckpointManager:
             await self._in_thread(self._directory.add, self._checkpoint_at(log_index))
             self._refresh()
 
-    async def _prune(self, everything: bool) -> None:
+    async def _prune(self, everything: Reason | None) -> None:
         """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
         if everything:
             self.generation += 1
@@ -384,25 +404,28 @@ class CheckpointManager:
         self._refresh()
         positioned = [] if everything else list(map(self._positions(0).place, self.available))
         now_ms, keep_ms, spare_bytes = self._clocks.retention_ms(), self._limits.keep_ms, self._spare_bytes()
-        max_bytes = self._max_bytes()
+        share_bytes, accidents = self._max_bytes(), protected_entries(self._rows.catalog, now_ms - PROTECTION_MS)
 
         def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
             return self._directory.measure([one.checkpoint for one in some])
 
-        def prune() -> bool:
-            """Returns whether anything was deleted."""
-            budget = min(max_bytes, measure(positioned).size + spare_bytes)
-            retained = {one.checkpoint for one in select_retained(positioned, now_ms, keep_ms, budget, measure)}
+        def prune() -> tuple[Retention, bool]:
+            """Also returns whether anything was deleted."""
+            limits = RetentionLimits(now_ms, keep_ms, share_bytes, measure(positioned).size + spare_bytes)
+            plan = plan_retention(positioned, accidents, limits, measure)
+            retained = {one.checkpoint for one in plan.retained}
             for checkpoint in existing:
-                if checkpoint not in retained and not self._directory.remove(checkpoint, force=everything):
+                if checkpoint not in retained and not self._directory.remove(checkpoint, force=bool(everything)):
                     retained.add(checkpoint)  # locked by a reader
             has_released = self._directory.release_log(min(retained).log_index if retained else None)
             self._row_bytes = self._directory.measure(retained).row_bytes
-            return has_released or not retained.issuperset(existing)
+            return plan, has_released or not retained.issuperset(existing)
 
-        if await self._in_thread(prune):
+        plan, has_deleted = await self._in_thread(prune)
+        if has_deleted:
             self._freed_s = self._clocks.seconds()
-        self._refresh()
+        self._protected_bytes = plan.protected_bytes
+        self._refresh(everything or plan.reason)
 
     # -- state
 
@@ -410,13 +433,17 @@ class CheckpointManager:
         first = self._store.first_index()
         self._directory.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
 
-    def _refresh(self) -> None:
-        """Updates `available`, the checkpoints from which the log is complete."""
+    def _refresh(self, reason: Reason = Reason.SHORTAGE) -> None:
+        """Updates `available`, the checkpoints from which the log is complete. `reason` is why any may be gone.
+
+        Unless this class has deleted something, that is a shortage, during which the WAL's segments are not retained.
+        """
         self._record_terms()
         first = self._first_index()
         self._directory.discard_terms(first - 1)
         found = [one for one in self._directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
         self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
+        self._start.update(self.oldest, reason, self._clocks.retention_ms())
         self._directory.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
 
     def _usable(self) -> list[Checkpoint]:

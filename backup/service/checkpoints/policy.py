@@ -3,17 +3,21 @@
 A recovery target is reached by replaying the log from the previous checkpoint, so checkpoints are spaced by replay
 time, which should be a few seconds. The first to be deleted is one between two close neighbors, with wider gaps allowed
 further back. The oldest goes last, since that shortens the recovery window.
+
+A checkpoint that the repair of an accident needs is *protected*. It does not count against the history's share of the
+disk, and goes only when the disk has no room for it.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import accumulate
 from typing import Final, NamedTuple
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
+from rewinddb.backup.service.checkpoints.window_start import Reason
 
 MAX_INTERVAL_S: Final = 3600.0
 MIN_INTERVAL_S: Final = 20.0  # more frequent flushes would cost too much
@@ -85,6 +89,10 @@ class CheckpointUsage(NamedTuple):
         return self.row_bytes + self.log_bytes
 
 
+Measure = Callable[[Sequence[PositionedCheckpoint]], CheckpointUsage]
+"""Returns the disk usage of some checkpoints."""
+
+
 def is_due(newest: PositionedCheckpoint | None, now: ReplayPosition, elapsed_s: float) -> bool:
     """Whether to take a checkpoint now, `elapsed_s` after the last one."""
     if newest is None:
@@ -96,36 +104,97 @@ def is_due(newest: PositionedCheckpoint | None, now: ReplayPosition, elapsed_s: 
     )
 
 
+class RetentionLimits(NamedTuple):
+    """`share_bytes` is the history's share of the disk, and `room_bytes` the most for which the disk has room."""
+
+    now_ms: int
+    keep_ms: int
+    share_bytes: int
+    room_bytes: int
+
+
+class Retention(NamedTuple):
+    """The checkpoints to keep, the size of the protected ones, and why there are no older ones."""
+
+    retained: list[PositionedCheckpoint]
+    protected_bytes: int
+    reason: Reason
+
+
+def plan_retention(
+    checkpoints: Sequence[PositionedCheckpoint], entries: Collection[int], limits: RetentionLimits, measure: Measure
+) -> Retention:
+    """Applies all limits. `entries` are the log indexes at which the accidents began."""
+    now_ms, keep_ms, share_bytes, room_bytes = limits
+    needed = _last_before(checkpoints, entries) if share_bytes else []
+    protected = _fitting(needed, room_bytes, measure)
+    protected_bytes = measure(protected).size if protected else 0
+    max_bytes = min(share_bytes + protected_bytes, room_bytes)
+    retained = select_retained(checkpoints, now_ms, keep_ms, max_bytes, measure, protected)
+    if retained and retained[0].checkpoint.time_ms <= now_ms - keep_ms:
+        return Retention(retained, protected_bytes, Reason.AGE)
+    is_short = max_bytes == room_bytes or protected[:1] != needed[:1]
+    return Retention(retained, protected_bytes, Reason.SHORTAGE if is_short else Reason.SHARE)
+
+
+def _last_before(checkpoints: Sequence[PositionedCheckpoint], entries: Iterable[int]) -> list[PositionedCheckpoint]:
+    """Returns the last checkpoint before each of these log entries, oldest first."""
+    indexes = [one.checkpoint.log_index for one in checkpoints]
+    return [checkpoints[at - 1] for at in sorted({bisect_left(indexes, entry) for entry in entries}) if at]
+
+
+def _fitting(needed: Sequence[PositionedCheckpoint], room_bytes: int, measure: Measure) -> list[PositionedCheckpoint]:
+    """The oldest checkpoint that fits by itself has priority: with its log, it also repairs all later accidents."""
+    left = list(needed)
+    while left and measure(left[:1]).size > room_bytes:
+        del left[0]
+    while len(left) > 1 and ((usage := measure(left)).size > room_bytes or usage.links > MAX_LINKS):
+        del left[-1]
+    return left
+
+
 def select_retained(
     checkpoints: Sequence[PositionedCheckpoint],
     now_ms: int,
     keep_ms: int,
     max_bytes: int,
-    measure: Callable[[Sequence[PositionedCheckpoint]], CheckpointUsage],
+    measure: Measure,
+    protected: Collection[PositionedCheckpoint] = (),
 ) -> list[PositionedCheckpoint]:
     """Returns the checkpoints to keep. Both `checkpoints` and the result are oldest first.
 
-    `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset.
+    `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset. The `protected` ones
+    are deleted only for their age, so `max_bytes` must allow for them.
     """
     left = list(checkpoints)
     while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
         del left[0]
-    while left and max_bytes > 0 and ((usage := measure(left)).size > max_bytes or usage.links > MAX_LINKS):
-        del left[_next_to_delete(left, now_ms, usage, usage.size > max_bytes)]
+    while max_bytes > 0 and (deletable := [at for at, one in enumerate(left) if one not in protected]):
+        if (usage := measure(left)).size <= max_bytes and usage.links <= MAX_LINKS:
+            break
+        del left[_next_to_delete(left, deletable, now_ms, usage, usage.size > max_bytes)]
     return left if max_bytes > 0 else []
 
 
 def _next_to_delete(
-    checkpoints: Sequence[PositionedCheckpoint], now_ms: int, usage: CheckpointUsage, is_too_large: bool
+    checkpoints: Sequence[PositionedCheckpoint],
+    deletable: Sequence[int],
+    now_ms: int,
+    usage: CheckpointUsage,
+    is_too_large: bool,
 ) -> int:
     """Returns the position of the checkpoint to delete next. Too many links alone do not shorten the window."""
-    if is_too_large and usage.log_bytes > usage.row_bytes:
+    if is_too_large and usage.log_bytes > usage.row_bytes and deletable[0] == 0:
         return 0  # only deleting the oldest releases log
 
     def work(at: int) -> float:
         return checkpoints[at - 1].position.replay_s_until(checkpoints[at + 1].position)
 
-    between = [at for at in range(1, len(checkpoints) - 1) if not is_too_large or work(at) <= MAX_REPLAY_S]
+    between = [
+        at for at in deletable if 0 < at < len(checkpoints) - 1 and (not is_too_large or work(at) <= MAX_REPLAY_S)
+    ]
     return min(
-        between, key=lambda at: work(at) / max(now_ms - checkpoints[at].checkpoint.time_ms, MIN_AGE_MS), default=0
+        between,
+        key=lambda at: work(at) / max(now_ms - checkpoints[at].checkpoint.time_ms, MIN_AGE_MS),
+        default=deletable[0],
     )

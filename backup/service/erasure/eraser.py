@@ -25,6 +25,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteRow
 from rewinddb.model.erasure import ERASURE_LIST, ErasedTable, Erasure, keyed_digest
 from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.kept_tables import release_effects
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.provenance import TableRecord
 from rewinddb.server.context import ServerContext
@@ -147,11 +148,14 @@ class Eraser:
             if job is not None and job.row.purge:
                 purged.update(table_id for one in ERASURE_LIST.all(catalog).values() for table_id, _ in one.tables)
                 purged.update(table_id for one in planned for table_id in one.coverage.covered)
+            # A kept table must not return with an erased row. A purge rewrites the files of all dropped tables.
+            released = None if purged else [table_id for one in planned for table_id in one.coverage.covered]
             return [
                 *(DeleteRow(*row) for row in rows if server.replica.get_pending(*row) is not None),
                 *(ERASURE_LIST.put(catalog, one.id, _erasure(graph, one, cluster_id, log_index)) for one in planned),
                 *past.effects(catalog, _without_erased_keys(graph, planned)),
                 *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned], purged),
+                *release_effects(catalog, released),
                 *recorded,
             ]
 

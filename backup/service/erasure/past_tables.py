@@ -32,6 +32,7 @@ from rewinddb.model.effect_types import (
     DropTable,
     PutSystem,
     RenameDatabase,
+    ReviveTable,
     TableEffect,
     named,
 )
@@ -133,6 +134,8 @@ class TableScan:
                 seen.is_new = seen.is_new or log_index > self._derived_index
                 self._names[effect.table_id][log_index] = None
             elif isinstance(effect, CreateTable | AlterTable) and (table := catalog.tables.get(effect.table_id)):
+                if isinstance(effect, ReviveTable) and effect.table_id in self.tables:
+                    self.tables[effect.table_id].is_dropped = False
                 is_first = min(self._names.get(table.table_id, ()), default=log_index) >= log_index
                 is_moved_in = isinstance(effect, CreateTable) or "database" in effect.changes
                 if self._add_table(catalog, table, log_index) and is_first and is_moved_in and is_derived:

@@ -14,7 +14,7 @@ from enum import Enum, auto
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.provenance import Provenance, Source, TableRecord
+from rewinddb.model.provenance import Provenance, Revival, Source, TableRecord
 from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
 
 Carries = Callable[[Source], bool]
@@ -45,7 +45,8 @@ class Coverage:
 class TableGraph:
     """The tables of the past and present, and the copies between them.
 
-    A family has the IDs of what users regard as one table: a restore in place or an undrop gives it a new ID.
+    A family has the IDs of what users regard as one table: a restore in place or an undrop gives it a new ID,
+    unless it revives an earlier one.
     """
 
     def __init__(self, records: Mapping[int, TableRecord], catalog: Catalog) -> None:
@@ -61,7 +62,12 @@ class TableGraph:
             if record.sources and record.sources[0].keys is None:
                 restores.setdefault(record.sources[0].copied_after, []).append(record)
         continued: dict[int, list[int]] = {}
-        for table_id, record in sorted(records.items()):
+        for record, revival in _appearances(records.values()):
+            table_id = record.table_id
+            if revival is not None:
+                self._revive(table_id, revival)
+                by_uuid[record.uuid] = table_id
+                continue
             if record.sources and record.sources[0].keys is None:
                 continued |= self._renamed_back(restores.pop(record.sources[0].copied_after, []))
             for source in record.sources:
@@ -77,6 +83,12 @@ class TableGraph:
             family = continued.get(table_id, family)
             family.append(table_id)
             self._families[table_id], by_uuid[record.uuid] = family, table_id
+
+    def _revive(self, table_id: int, revival: Revival) -> None:
+        """Makes an ID the newest of its family again, and joins that with the family of the table that it replaces."""
+        members = dict.fromkeys([*self._families.get(revival.replaces or 0, ()), *self._families[table_id]])
+        family = [*(one for one in members if one != table_id), table_id]
+        self._families.update(dict.fromkeys(family, family))
 
     def _renamed_back(self, restored: list[TableRecord]) -> dict[int, list[int]]:
         """Returns the families that restored tables continue, where these are not the ones that they replaced.
@@ -255,6 +267,14 @@ class TableGraph:
             is_unknown = may_be_copy or table_id < last_untraced
             if is_unknown and record.primary_key == primary_key:
                 yield table_id
+
+
+def _appearances(records: Iterable[TableRecord]) -> list[tuple[TableRecord, Revival | None]]:
+    """Lists the creations (with None) and the revivals of tables, in the order in which they happened."""
+    found: list[tuple[TableRecord, Revival | None]] = [
+        (one, revival) for one in records for revival in (None, *one.revivals)
+    ]
+    return sorted(found, key=lambda item: item[0].table_id if item[1] is None else item[1].next_id)
 
 
 def _carrying(listing: Collection[int]) -> Carries:

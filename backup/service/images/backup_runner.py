@@ -265,8 +265,8 @@ class BackupRunner:
     def _count_rows(self, selection: Sequence[str]) -> int:
         """Estimates the number of rows to read."""
         catalog, total = self._source.catalog, 0
-        for table in catalog.tables.values():
-            database = catalog.databases_by_uuid[table.database].name
+        for table in catalog.stored_tables.values():
+            database = catalog.database_name(table)
             if not selection or database in selection or f"{database}.{table.name}" in selection:
                 total += self._source.count(table.table_id)
         return total

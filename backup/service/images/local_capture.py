@@ -64,7 +64,7 @@ class ServerData:
         return Path(self._store.directory)
 
     def count(self, table_id: int) -> int:
-        return self._machine.store.count(table_id)
+        return self._machine.store.stored_count(table_id)
 
     def checkpoint(self, directory: Path) -> Deferred[int]:
         """Writes a checkpoint and returns its log index."""

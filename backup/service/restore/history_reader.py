@@ -45,6 +45,7 @@ LABEL_WAIT_S: Final = 30.0
 POLL_S: Final = 0.05
 MAX_AHEAD_MS: Final = 4000  # more than the log's clock can lag the system clock, plus a second for rounding
 OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `WorkerFailed.kind`
+BEYOND_HISTORY: Final = (*OUTSIDE_HISTORY, "NeverDropped")
 BEFORE_RECOVERY_HINT: Final = "States from before this cluster's recovery need `rewinddb restore --vault URL`."
 PURGED_DURING_READ: Final = "A purge or a full disk deleted the server's history while it was being read."
 
@@ -122,7 +123,7 @@ class HistoryReader:
         return worker
 
     def drop_fingerprint(self) -> tuple[int, int]:
-        """A value that changes whenever a table is dropped: either there are fewer tables, or an ID was allocated."""
+        """A value that changes whenever a table is dropped: either there are fewer tables, or an ID was used up."""
         catalog = self._documents.catalog()
         return catalog.next_id, len(catalog.tables)
 
@@ -166,7 +167,9 @@ class HistoryReader:
         less.
         """
         first: WorkerFailed | None = None
+        has_read_own = False
         for name, source in sources:
+            has_read_own = has_read_own or not source.is_chosen
             policy = RetryPolicy()
             while True:
                 if source.log is not None and (policy.replans or self.is_stale(source)):
@@ -190,7 +193,15 @@ class HistoryReader:
                         break
                     error.hint = ""  # the hint names the backup that is tried next
         assert first is not None
-        raise self._explain_in_branch(first) if self._is_branch else self._explain_in_successor(first)
+        if self._is_branch:
+            raise self._explain_in_branch(first)
+        if first.kind in BEYOND_HISTORY and has_read_own:
+            first.hint = f"{self.describe_start()} {first.hint}".strip()
+        raise self._explain_in_successor(first)
+
+    def describe_start(self) -> str:
+        """Says where this server's own history begins, and why. Returns "" if it is complete."""
+        return self._checkpoints.describe_start()
 
     def is_stale(self, source: HistorySource) -> bool:
         """Whether the local history was deleted since the source was described."""

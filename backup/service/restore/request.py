@@ -71,6 +71,7 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
         into: the URL of the proxied cluster, if tables are restored there.
         effects: the outcome of a dry run, or what is written to that cluster.
         opened: see `grants.exposure_warnings`.
+        revived: those of the `restored` tables whose rows were still stored, so that none were copied.
         not_there: the `keys` that had no document at the target.
     """
 
@@ -92,6 +93,7 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     phase: str | None = None
     plan: dict[str, Any] | None = None
     restored: list[str] = []
+    revived: list[str] | UnsetType = UNSET
     moment: str | UnsetType | None = UNSET
     warnings: list[str] | UnsetType = UNSET
     not_in_step: list[GapReport] | UnsetType = UNSET

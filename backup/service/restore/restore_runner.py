@@ -3,14 +3,15 @@
     request ──► history_reader chooses a source ──► a worker reads the rows ──► row_receiver ──► writing
 
 The first source that has all the data is used. Nothing is written until the whole request has been validated, and the
-rows from a source that fails midway are dropped before the next is tried.
+rows from a source that fails midway are dropped before the next is tried. `revival` names the tables whose rows are
+still stored, and need not be read at all.
 """
 
 from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -30,9 +31,10 @@ from rewinddb.backup.recovery.queries.restore_jobs import (
 )
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.restore_plan import MAX_REPLANS
+from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
-from rewinddb.backup.service.restore.history_reader import HistoryReader, NamedSource
+from rewinddb.backup.service.restore.history_reader import BEYOND_HISTORY, HistoryReader, NamedSource
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
@@ -40,6 +42,14 @@ from rewinddb.backup.service.restore.request import (
     find_table,
     restore_origin,
     validate_tables,
+)
+from rewinddb.backup.service.restore.revival import (
+    MustCopy,
+    check_revivals,
+    find_without_history,
+    renaming_notices,
+    revivable_tables,
+    stored_table_hints,
 )
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import (
@@ -52,7 +62,7 @@ from rewinddb.backup.service.restore.writing import (
 from rewinddb.backup.vaults.format.access import parse_access
 from rewinddb.backup.vaults.format.plan import LATEST
 from rewinddb.backup.vaults.planning.proved_states import require_proved
-from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.catalog import Catalog, Database, KeptTable
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
@@ -68,13 +78,13 @@ from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Event, Progress
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.server.system_tables.db_config import drop_effects
-from rewinddb.storage.compactions import Compactions
+from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
 
 log = logging.getLogger("rewinddb.backup")
 
 T = TypeVar("T")
 
-COMPACTION_PAUSE_BYTES: Final = 1 << 30  # of rows: 16 level-0 files; writes slow down at 30
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
 INDEX_PERCENT: Final = 50  # and the indexes, if there are any
 NOTHING_STAGED: Final = EntriesStaged([], [])
@@ -84,7 +94,8 @@ CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in t
 class RestoreRunner:
     """Runs one server's restores."""
 
-    def __init__(self, ports: RestorePorts, documents: SystemDocuments) -> None:
+    def __init__(self, ports: RestorePorts, documents: SystemDocuments, machine: Machine) -> None:
+        self._machine = machine
         self._ports = ports
         self._data = ports.data
         self._documents = documents
@@ -96,10 +107,15 @@ class RestoreRunner:
         """Runs a restore and returns its final document."""
         scratch = self._ports.history.scratch_dir / f"restore-{secrets.token_hex(6)}"
         scratch.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            return await self._restore(job, scratch)
-        finally:
-            await self._ports.in_thread(remove_tree, scratch)
+        copied: set[int] = set()  # the kept tables that have turned out not to be revivable
+        while True:
+            try:
+                return await self._restore(job, scratch, copied)
+            except MustCopy as error:
+                log.info("%s They are copied from the history.", error.message)
+                copied.add(error.table_id)
+            finally:
+                await self._ports.in_thread(remove_tree, scratch)
 
     def staged_entries(self) -> list[StagedTable]:
         """The index entries that the restore in progress can reuse, under the IDs of its new tables."""
@@ -122,7 +138,7 @@ class RestoreRunner:
 
     # -- one restore
 
-    async def _restore(self, job: Job[RestoreJob], scratch: Path, replans: int = 0) -> RestoreJob:
+    async def _restore(self, job: Job[RestoreJob], scratch: Path, copied: Set[int], replans: int = 0) -> RestoreJob:
         """Tries each source in turn until one succeeds."""
         history = self._ports.history
         warnings: list[str] = []
@@ -130,7 +146,9 @@ class RestoreRunner:
         async def from_source(name: str, source: HistorySource) -> _Attempt:
             job.check_cancelled()
             job.row = replace(job.row, phase=f"reading from {name}")
-            return await self._from_source(job, scratch, source, warnings)
+            return await self._from_source(
+                job, scratch, source, warnings, revivable_tables(job.row, self._machine, copied)
+            )
 
         def warn(name: str, error: WorkerFailed) -> None:
             warnings.append(f"{name} could not be used: {error.message}")
@@ -139,7 +157,12 @@ class RestoreRunner:
         try:
             row, found, read, targets, source = await history.try_sources(sources, from_source, warn)
         except WorkerFailed as error:
-            raise RewindError(job.cancelled or str(error)) from error
+            if job.cancelled or error.kind not in BEYOND_HISTORY:
+                raise RewindError(job.cancelled or str(error)) from error
+            catalog = self._data.catalog
+            if (kept := find_without_history(job.row, catalog)) and kept.table.table_id not in copied:
+                return await self._revive_without_history(job, kept)
+            raise RewindError(" ".join([str(error), *stored_table_hints(job.row, catalog)])) from error
         if row.keys is not None:
             if preview_documents(self._data, targets[0], read.documents).changed:
                 _require_proved(found, targets)
@@ -152,13 +175,18 @@ class RestoreRunner:
             except WorkerFailed:
                 if not history.is_stale(source) or replans == MAX_REPLANS:
                     raise
-                return await self._restore(job, scratch, replans + 1)  # `latest` now means a later entry
+                return await self._restore(job, scratch, copied, replans + 1)  # `latest` now means a later entry
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)
 
     async def _from_source(
-        self, job: Job[RestoreJob], scratch: Path, source: HistorySource, warnings: Sequence[str]
+        self,
+        job: Job[RestoreJob],
+        scratch: Path,
+        source: HistorySource,
+        warnings: Sequence[str],
+        revivable: Mapping[int, KeptTable],
     ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
@@ -169,6 +197,7 @@ class RestoreRunner:
             source=source,
             to=f"index:{row.log_index}" if row.into and not row.to.startswith("image:") else row.to,
             skipped=row.remote_tables,
+            kept={table_id: kept.log_index for table_id, kept in revivable.items()},
             names=[*row.databases, *row.tables],
             image=row.image,
             history=row.history,
@@ -177,7 +206,7 @@ class RestoreRunner:
             is_dry_run=row.dry_run,
             min_staged_entries=index_builds.MIN_ENTRIES,
         )
-        progress = _RestoreProgress(job, ports.compactions)
+        progress = _RestoreProgress(job)
         self._staged = NOTHING_STAGED
 
         def on_event(event: Event) -> None:
@@ -191,7 +220,8 @@ class RestoreRunner:
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
-            tables = None
+            tables, revived = None, {table_id: revivable[table_id] for table_id in found.kept}
+            check_revivals(catalog, targets, revived)
             if row.keys is None:
                 _require_proved(found, [one for one in targets if find_table(catalog, one.name)])
             if writes_tables:
@@ -202,13 +232,16 @@ class RestoreRunner:
                     ports.data,
                     ports.fibers,
                     targets=targets,
+                    revived=revived,
                     take=receiver.next_chunk,
                     job=job,
                     on_rows=progress.wrote,
                     query=restore_origin(row, targets),
+                    check_room=self._check_room,
                 )
                 rows, size = await receiver.write(tables.write)
                 row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
+            row = self._with_revived(row, revived.values())
             read = await receiver.result()
             notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None)
             row = replace(
@@ -222,6 +255,7 @@ class RestoreRunner:
                     *warnings,
                     *found.warnings,
                     *self._staged.warnings,
+                    *(renaming_notices(catalog, targets, read.log_index) if row.keys is None else ()),
                     *await self._in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
@@ -233,6 +267,55 @@ class RestoreRunner:
         finally:
             self._tables = None
             await receiver.close()
+
+    def _check_room(self) -> None:
+        """Also ends the pause of compactions when level 0 is half full."""
+        if isinstance(engine := self._machine.engine, RocksEngine):
+            engine.check_bulk_write_room()
+
+    def _with_revived(self, row: RestoreJob, revived: Collection[KeptTable]) -> RestoreJob:
+        """Adds the revived tables to a job's report."""
+        rows = sum(self._machine.store.stored_count(kept.table.table_id) for kept in revived)
+        size = sum(kept.row_bytes for kept in revived)
+        names = [kept.name for kept in revived]
+        return replace(row, rows=row.rows + rows, bytes=row.bytes + size, revived=names or UNSET)
+
+    async def _revive_without_history(self, job: Job[RestoreJob], kept: KeptTable) -> RestoreJob:
+        """Undrops one table by its record in the catalog, as on a leader that has joined after the drop."""
+        data, fibers = self._data, self._ports.fibers
+        targets = validate_tables(job.row, [PastTable.of(data.catalog, kept.table)], data.catalog)
+        row = replace(
+            self._with_revived(replace(job.row, rows=0, bytes=0), [kept]),
+            log_index=kept.log_index - 1,
+            moment=format_time(kept.time_ms),
+            restored=[kept.name],
+            warnings=list(constraint_warnings(data.catalog, targets, are_keys=False)),
+            phase=None,
+        )
+        revived = {kept.table.table_id: kept}
+        check_revivals(data.catalog, targets, revived)
+        if row.dry_run:
+            await self._in_fiber(partial(self._check_writable, targets))
+            effects, opened = (
+                [preview_replacement(data, targets[0], row.rows)],
+                place_tables(data.catalog, targets).opened,
+            )
+            return replace(row, phase="planned", rows=0, bytes=0, lines=[], effects=effects, opened=opened)
+        self._tables = tables = TableRestore(
+            data,
+            fibers,
+            targets=targets,
+            revived=revived,
+            take=lambda: None,
+            job=job,
+            on_rows=lambda rows, size: None,
+            query=restore_origin(row, targets),
+        )
+        try:
+            await self._in_fiber(tables.write)
+            return await self._in_fiber(partial(tables.publish, row))
+        finally:
+            self._tables = None
 
     async def _preview_tables(
         self,
@@ -326,9 +409,8 @@ class _Attempt(NamedTuple):
 class _RestoreProgress:
     """Reports a restore's progress: first the worker's reading, then the rows written."""
 
-    def __init__(self, job: Job[RestoreJob], compactions: Compactions) -> None:
+    def __init__(self, job: Job[RestoreJob]) -> None:
         self._job = job
-        self._compactions = compactions
         self._rows = 0
         self._read_percent: float = 0
         self.end_percent = 100  # once all rows are written
@@ -342,8 +424,6 @@ class _RestoreProgress:
 
     def wrote(self, rows: int, size: int) -> None:
         """Reports the total rows and bytes written."""
-        if size > COMPACTION_PAUSE_BYTES:
-            self._compactions.resume()
         share = rows / max(self._rows, rows, 1)
         self._job.progress(self._read_percent + (self.end_percent - self._read_percent) * share, rows, size)
 

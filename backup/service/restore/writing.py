@@ -2,6 +2,8 @@
 
     restoring_<id>   tables, rows, indexes   ──one entry──►   final names, write hooks
 
+A kept table (`revival`) skips the first step: that one entry revives it in the scratch database, and moves it on.
+
 Invariant: all tables get their names at one log index, after they are complete, and the same entry reports the job as
 successful. A restore that fails or is cancelled leaves nothing, and the next leader drops what a crash left.
 """
@@ -9,25 +11,29 @@ successful. A restore that fails or is cancelled leaves nothing, and the next le
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 from statistics import fmean
+from types import MappingProxyType
 from typing import Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.model.catalog import Catalog, Table
+from rewinddb.backup.service.restore.revival import check_revivals
+from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, CreateIndex, DropDatabase, DropTable
 from rewinddb.model.errors import BadSetting, Overloaded, ReqlError, RewindError
 from rewinddb.model.expected_constraints import Expected, expect_effects
 from rewinddb.model.features import ROW_EXPIRY
+from rewinddb.model.kept_tables import in_scratch_database, revive_effect
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
+from rewinddb.model.provenance import revival_effect
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.context.env import Data
@@ -74,7 +80,9 @@ class TableRestore:
     """One restore of tables. Must run in a fiber.
 
     Args:
+        revived: the kept tables among the targets, by ID. `take` yields no rows of these.
         take: waits for the next chunk; returns None at the end.
+        check_room: raises Overloaded while more rows would slow down the writes of other tables.
         on_rows: called with the total rows and bytes written.
         query: the origin under which the writes are logged.
     """
@@ -85,14 +93,19 @@ class TableRestore:
         fibers: Fibers,
         *,
         targets: Sequence[TableToRestore],
+        revived: Mapping[int, KeptTable] = MappingProxyType({}),
         take: Callable[[], ReceivedChunk | None],
         job: Job[RestoreJob],
         on_rows: Callable[[int, int], None],
         query: WritingQuery,
+        check_room: Callable[[], None] = lambda: None,
     ) -> None:
+        self._check_room = check_room
         self._data = data
         self._fibers = fibers
         self._targets = targets
+        self._revived = revived
+        self._copied = [target for target in targets if target.source.table_id not in revived]
         self._take = take
         self._job = job
         self._on_rows = on_rows
@@ -134,7 +147,7 @@ class TableRestore:
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         self._check(catalog)
         effects: list[Effect] = [CreateDatabase(self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")]
-        for at, target in enumerate(paced(self._targets, self._fibers.maybe_yield)):
+        for at, target in enumerate(paced(self._copied, self._fibers.maybe_yield)):
             source = target.source
             table_id = self._ids[source.table_id] = allocate_id()
             uuid, name = _table_uuid(catalog, target), f"{at}_{source.name.table}"
@@ -144,12 +157,13 @@ class TableRestore:
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
+        check_revivals(catalog, self._targets, self._revived)
         require_features(self._data, paced(self._targets, self._fibers.maybe_yield))
 
     def _scratch_tables(self, catalog: Catalog) -> list[Table]:
         """Raises RewindError if one was dropped, by a later leader or an administrator."""
-        ids = [self._ids[target.source.table_id] for target in self._targets]
-        if not all(table_id in catalog.tables for table_id in ids):
+        ids = [self._ids[target.source.table_id] for target in self._copied]
+        if self.scratch_uuid not in catalog.databases_by_uuid or not all(one in catalog.tables for one in ids):
             self._job.check_cancelled()
             raise RewindError("The tables that the restore was building were dropped.", "Start the restore again.")
         return [catalog.tables[table_id] for table_id in ids]
@@ -182,11 +196,12 @@ class TableRestore:
         return rows, size
 
     def _commit(self, chunk: ReceivedChunk) -> Callable[[], None]:
-        """Proposes a chunk, retrying while the log is overloaded. Returns a function that waits for the commit."""
+        """Proposes a chunk, once the log and the storage have room. Returns a function that waits for the commit."""
         while True:
-            batch = self._data.writing(self._ids[chunk.table_id], self._query)
-            batch.put_packed(chunk.packed, chunk.keys, chunk.rows)
             try:
+                self._check_room()
+                batch = self._data.writing(self._ids[chunk.table_id], self._query)
+                batch.put_packed(chunk.packed, chunk.keys, chunk.rows)
                 return batch.commit_later()
             except Overloaded:
                 self._job.check_cancelled()
@@ -204,7 +219,7 @@ class TableRestore:
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
-        targets = paced(self._targets, self._fibers.maybe_yield)
+        targets = paced(self._copied, self._fibers.maybe_yield)
         for target, table in zip(targets, self._scratch_tables(catalog), strict=True):
             effects += target.source.definition.index_effects(table.table_id, allocate_id)
         self._sindexes = [made.index_id for made in CreateIndex.among(effects)]
@@ -216,19 +231,30 @@ class TableRestore:
         """Renames all tables into place and drops those that they replace, in one entry."""
         catalog, maybe_yield = live.snapshot(), self._fibers.maybe_yield
         self._check(catalog)
-        tables = self._scratch_tables(catalog)
+        copies = iter(self._scratch_tables(catalog))
+        tables = [self._as_revived(target) or next(copies) for target in self._targets]
+        effects = [revive_effect(table) for table in tables if table.table_id in self._revived]
         places = place_tables(catalog, self._targets, [table.uuid for table in tables], maybe_yield)
-        effects, applied_index = places.new_databases, self._data.applied_index
+        effects += places.new_databases
+        applied_index = self._data.applied_index
         for target, table, copy in zip(paced(self._targets, maybe_yield), tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append(DropTable(old.table_id))
             definition = target.source.definition
             effects += definition.finish_effects(table, copy.database, str(target.name.table))
             effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
-            effects.append(restored_table_effect(catalog, row, target, table, applied_index))
+            if target.source.table_id in self._revived:
+                effects.append(revival_effect(catalog, table, applied_index, old))
+            else:
+                effects.append(restored_table_effect(catalog, row, target, table, applied_index))
         effects.append(DropDatabase(self.scratch_uuid))
         row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, live)], row
+
+    def _as_revived(self, target: TableToRestore) -> Table | None:
+        """Returns a kept table in the state of a finished copy, so that both get their constraints in the same way."""
+        kept = self._revived.get(target.source.table_id)
+        return None if kept is None else in_scratch_database(kept, self.scratch_uuid, target.source.definition.options)
 
     def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         database = catalog.databases_by_uuid.get(self.scratch_uuid)

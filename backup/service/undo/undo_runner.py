@@ -170,7 +170,7 @@ class UndoRunner:
             restore = equivalent_restore(row, found, ports.data.catalog, ports.data.count)
             job.row = replace(job.row, equivalent_restore=restore if restore and row.dry_run else UNSET)
             found = await self._with_older_writes(job, found)
-            job.row = _with_findings(job.row, found, ports.data.catalog)
+            job.row = _with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
             if found.changes:
                 expired = _expired_tables(row, found)
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
@@ -256,7 +256,7 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
 
 
-def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> UndoJob:
+def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_start: str) -> UndoJob:
     """Returns the job's document with the queries that the worker has found, and with all warnings about them."""
     unknown = _count_unknown_origin(row, found, catalog)
     return replace(
@@ -267,7 +267,10 @@ def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> UndoJ
         writes_before=found.before,
         writes_after=found.after,
         unknown_origin=unknown or UNSET,
-        warnings=list(_warnings(row, found, catalog, unknown)),
+        warnings=[
+            *(_unreachable_warning(name, history_start) for name in found.unreachable),
+            *_warnings(row, found, catalog, unknown),
+        ],
     )
 
 
@@ -306,6 +309,13 @@ def _unknown_origin_warning(count: int) -> str:
         f"This undo may be incomplete: it leaves out {plural(count, 'write')} of unknown origin, which an earlier "
         "version of RewindDB logged in that period. `rewinddb writes` lists their IDs, by which `admin` can undo them."
     )
+
+
+def _unreachable_warning(name: str, history_start: str) -> str:
+    return (
+        f"This undo is incomplete: query {name} began before the available log, so its earlier writes cannot be "
+        f"reverted. {history_start}"
+    ).rstrip()
 
 
 def _divided_warning(name: str) -> str:

@@ -18,6 +18,7 @@ import orjson
 from rewinddb.backup.vaults.format.entries import StoredEntry
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.model.effect import Effect, time_of
+from rewinddb.model.effect_types import KeepTable
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -143,6 +144,12 @@ class BaseState:
     def is_whole_server(self) -> bool:
         """Whether it covers the whole server, so that the whole log can be replayed on it."""
         return not self.selection
+
+    @property
+    def live_tables(self) -> tuple[TableImage, ...]:
+        """`tables` without the dropped ones whose rows were kept (`model/kept_tables`)."""
+        kept = {keep.table_id for keep in KeepTable.among(self.catalog)}
+        return tuple(table for table in self.tables if table.table_id not in kept)
 
     @property
     def rows(self) -> int:
@@ -395,18 +402,19 @@ class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def summarize_image(manifest: ImageManifest) -> ImageSummary:
+    tables = manifest.live_tables
     return ImageSummary(
         image=manifest.image,
         log_index=manifest.log_index,
         time_ms=manifest.time_ms,
-        rows=manifest.rows,
-        bytes=manifest.row_bytes,
+        rows=sum(table.rows for table in tables),
+        bytes=sum(table.row_bytes for table in tables),
         stored_bytes=manifest.stored_bytes,
         index_bytes=manifest.index_bytes,
         seconds=(manifest.ended_ms - manifest.began_ms) / 1000,
         selection=list(manifest.selection),
         parent=manifest.parent,
-        tables=[TableSummary(table.database, table.name, table.rows, table.row_bytes) for table in manifest.tables],
+        tables=[TableSummary(table.database, table.name, table.rows, table.row_bytes) for table in tables],
         kind=FULL if manifest.depends_on is None else INCREMENTAL,
         depends_on=manifest.depends_on,
     )

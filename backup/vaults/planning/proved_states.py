@@ -180,6 +180,6 @@ def unproved_tables(image: ImageManifest) -> set[int]:
     states = {put.key: put.document for put in PutSystem.among(image.catalog) if put.collection == COPY_STATES}
     return {
         table.table_id
-        for table in image.tables
+        for table in image.live_tables
         if (state := states.get(str(table.table_id))) and not state["in_step"] and not state.get("in_backup")
     }

@@ -270,12 +270,13 @@ class LogWalk:
 
 @dataclass(frozen=True, slots=True)
 class DroppedTable:
-    """A table dropped by the entry `log_index`."""
+    """A table dropped by the entry `log_index`. With `may_follow_others`, the history begins in a series of drops."""
 
     log_index: int
     table_id: int
     uuid: str
     name: TableName
+    may_follow_others: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -301,7 +302,7 @@ class DropEntry:
 
 
 def table_name(catalog: Catalog, table: Table) -> TableName:
-    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
+    return TableName(catalog.database_name(table), table.name)
 
 
 def dropped_by(catalog: Catalog, effect: Effect) -> list[Table]:
@@ -396,6 +397,7 @@ def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | Non
     others: set[str] = set()
     entries: list[DropEntry] = []  # those that affect `name`, newest first
     found: DroppedTable | None = None
+    is_final = False
     images = [image for image in contents.images if image.is_whole_server and (at is None or image.log_index < at)]
     for image in sorted(images, key=lambda image: -image.log_index):
         end = min(log.ranges.reach(image.log_index), sys.maxsize if until is None else until)
@@ -423,7 +425,7 @@ def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | Non
         others |= {str(drop.name) if name.table else drop.name.database for entry in drops for drop in entry.tables}
         until = image.log_index
     if found is not None:
-        return found
+        return replace(found, may_follow_others=not is_final)
     what = "database" if name.table is None else "table"
     if at is not None:
         raise NeverDropped(

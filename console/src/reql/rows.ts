@@ -657,6 +657,7 @@ export interface RestoreJob {
   phase: string | null;
   plan: Record<string, unknown> | null;
   restored: string[];
+  revived?: string[];
   moment?: string | null;
   warnings?: string[];
   not_in_step?: GapReport[];

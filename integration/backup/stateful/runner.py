@@ -18,6 +18,7 @@ from integration.backup.stateful.rules.constraints import ConstraintRules
 from integration.backup.stateful.rules.deployments import DeploymentRules
 from integration.backup.stateful.rules.erasure import ErasureRules
 from integration.backup.stateful.rules.interruptions import InterruptionRules
+from integration.backup.stateful.rules.keeping import KeepingRules
 from integration.backup.stateful.rules.lineage import LineageRules
 from integration.backup.stateful.rules.restart import RestartRules
 from integration.backup.stateful.rules.restore import RestoreRules
@@ -47,10 +48,12 @@ GROUPS = {
     "restart": RestartRules,
     "compaction": CompactionRules,
     "interruptions": InterruptionRules,
+    "keeping": KeepingRules,
 }
 CRASHING_GROUPS = ("compaction", "interruptions")  # these need the patch `fast_compaction`
 SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
-DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS))
+WITH_KEEPING = ("keeping", "clients", "undo", "restore", "time_travel", "erasure", "restart")  # it has its own vault
+DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS, "keeping"))
 BESIDE_CONSTRAINTS = (
     "branches",
     "vaults",
@@ -103,13 +106,14 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     """Runs the histories of one seed on a new server. Raises the error of the first that fails.
 
     names: the groups and single rules to use. Only odd seeds use those of `aging`, and with them an aged server.
+    For every other pair of seeds, the server keeps dropped tables of any size.
 
     In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
     independent of each other, as long as a health check is enabled.
     """
     rules = [RULES[name] for name in RULES if {name, RULES[name].group_name} & set(names)]
     rules = [one for one in rules if batch_seed % 2 or one.group_name != "aging"] or rules
-    machine, server = machine_class(report, rules), new_server(command, rules)
+    machine, server = machine_class(report, rules), new_server(command, rules, keeps_tables=batch_seed % 4 >= 2)
     options = settings(hypothesis_settings(BATCH, shrink), stateful_step_count=STEPS + 1)
     try:
         run_state_machine_as_test(seed(batch_seed)(lambda: machine(server)), settings=options)
@@ -130,9 +134,10 @@ def hypothesis_settings(histories, shrink=False):
     )
 
 
-def new_server(command, rules):
+def new_server(command, rules, keeps_tables=False):
     groups = {one.group_name for one in rules}
     patches = ["fast_compaction"] * bool(groups & {*CRASHING_GROUPS}) + ["fast_standby"] * ("standby" in groups)
+    patches += ["eager_keeping"] * (keeps_tables or "keeping" in groups)
     return Server(command, patches, is_aged="aging" in groups)
 
 

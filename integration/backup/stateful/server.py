@@ -127,7 +127,11 @@ class Server:
 
     def cli(self, *arguments):
         """Runs a subcommand and returns its JSON output. Raises JobFailed."""
-        command = [*self.command, *arguments, "--json", "-c", f"127.0.0.1:{self.member.driver_port}"]
+        return self.command_line(*arguments, "-c", f"127.0.0.1:{self.member.driver_port}")
+
+    def command_line(self, *arguments):
+        """Like `cli`, for a subcommand that needs no server."""
+        command = [*patched(self.command, *self._patches), *map(str, arguments), "--json"]
         finished = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
         if finished.returncode:
             raise JobFailed(finished.stdout + finished.stderr)

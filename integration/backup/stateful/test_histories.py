@@ -7,8 +7,18 @@ import os
 
 import pytest
 
-from integration.backup.stateful.runner import BESIDE_CONSTRAINTS, DEFAULT_GROUPS, GROUPS, Report, run_batch
+from integration.backup.stateful.oracle import Violation
+from integration.backup.stateful.runner import (
+    BESIDE_CONSTRAINTS,
+    DEFAULT_GROUPS,
+    GROUPS,
+    WITH_KEEPING,
+    Report,
+    run_batch,
+)
+from integration.backup.stateful.server import JobFailed
 from integration.backup.stateful.tour import run_tour
+from integration.kit.faults.patches import patched
 from rewinddb.app.server_process import COMMAND
 
 IS_EXPLORING = os.environ.get("HYPOTHESIS_PROFILE") == "explore"
@@ -20,6 +30,7 @@ CASTS = {
     "aged constraints": (["constraints"], ("trim_log", "branches", "vaults", "erasure")),
     "standby": (["standby"], ("clients", "vaults", "restore", "erasure")),
     "aged standby": (["standby"], ("clients", "aging", "erasure")),
+    "keeping": (["keeping"], ("clients", "undo", "time_travel")),
     "lineage": (["lineage"], ()),
     "compaction": (["compaction"], ("clients", "vaults", "restart")),
     "interruptions": (["interruptions"], ("clients", "vaults")),
@@ -44,6 +55,21 @@ def test_server_agrees_with_model(batch, first_seed):
 @pytest.mark.parametrize("cast", CASTS)
 def test_every_rule_runs_and_agrees_with_model(cast, first_seed):
     assert run_tour(COMMAND, Report(), first_seed, *CASTS[cast]) == []
+
+
+@pytest.mark.parametrize("batch", range(BATCHES if IS_EXPLORING else 2))
+def test_kept_tables_agree_with_model(batch, first_seed):
+    report = Report()
+    run_batch(COMMAND, report, first_seed + batch, WITH_KEEPING)
+    assert report.passed
+
+
+@pytest.mark.parametrize("fault", ["forgotten_kept_tables", "unerased_kept_tables"])
+def test_model_notices_a_backup_that_mishandles_kept_tables(fault):
+    report = Report()
+    with pytest.raises((Violation, JobFailed)):
+        run_batch(patched(COMMAND, fault), report, 2, ("back_up_between_drop_and_undrop",))
+    assert "restore" in report.failures[0].transcript[-1]
 
 
 def test_every_group_is_in_a_cast():

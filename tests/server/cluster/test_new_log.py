@@ -18,6 +18,7 @@ from rewinddb.model.documents import Collection, delete_effect, put_effect
 from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.cluster.new_log import DISABLED_COLLECTIONS, DROPPED_COLLECTIONS, copy_effects
 from rewinddb.server.data.destructive_queries import FINDINGS
+from rewinddb.server.data.protected_history import PROTECTIONS
 from rewinddb.server.integrity import comparison
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
@@ -30,7 +31,7 @@ def test_collection_names_match_their_owners():
     assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name, PROMISED_IMAGES.name, FINDINGS.name} == {
         SERVERS.name,
         COPY_STATES,
-        *(one.name for one in (*backup, *replication, ALERTS)),
+        *(one.name for one in (*backup, *replication, ALERTS, PROTECTIONS)),
     }
     assert set(DISABLED_COLLECTIONS) == {SCHEDULES.name, TARGETS.name}
 

@@ -9,5 +9,7 @@ from pathlib import Path
 
 def patched(command, *names):
     """The command with these patches."""
+    if names and command[0] == "env" and command[2].startswith("SERVER_PATCHES="):  # it has others already
+        return patched(command[3:], *command[2].partition("=")[2].split(), *names)
     path = os.pathsep.join(filter(None, [str(Path(__file__).parent / "site"), os.environ.get("PYTHONPATH")]))
     return ["env", f"PYTHONPATH={path}", f"SERVER_PATCHES={' '.join(names)}", *command] if names else command

@@ -95,6 +95,7 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "event": "targets",
         "log_index": 0,
         "changes": 5,
+        "unreachable": [],
     }
 
 

@@ -552,7 +552,7 @@ def test_checkpoint_in_progress_during_snapshot_is_discarded(server):
     done.callback(log_index)
     assert server.folder.checkpoints() == []
     server.pass_time(20)
-    assert [path.name for path in server.folder.path.iterdir()] == [server.checkpoints.oldest.name]
+    assert [path.name for path in server.folder.path.iterdir() if path.is_dir()] == [server.checkpoints.oldest.name]
     assert server.kept == [500]
 
 

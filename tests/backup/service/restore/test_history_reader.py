@@ -61,6 +61,9 @@ class Server:
             check_time=lambda time_ms: self.check_time(time_ms),
         )
 
+    def describe_start(self):
+        return ""
+
     def retained(self):
         return RetainedHistory(1, ((0, 0),), Path("/kept"), self.checkpoints)
 

@@ -20,7 +20,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import RestoreJob
-from rewinddb.backup.service.restore.restore_runner import COMPACTION_PAUSE_BYTES, RestoreRunner, describe_restore
+from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.model.catalog import Catalog
@@ -111,7 +111,10 @@ class Server:
             history=history,
             in_thread=self.in_thread,
         )
-        self.runner = RestoreRunner(ports, records)
+        self.runner = RestoreRunner(ports, records, self)
+
+    def describe_start(self) -> str:
+        return ""
 
     def retained(self) -> RetainedHistory:
         return RetainedHistory(1, (), Path("/kept"), ())
@@ -198,16 +201,6 @@ def test_compactions_pause_while_rows_arrive(server: Server) -> None:
     assert not server.are_paused and not ended
     server.writing.callback((3, 30))
     assert ended[0].rows == 3
-
-
-def test_compactions_resume_after_byte_limit(server: Server) -> None:
-    server.begin()
-    server.send_tables()
-    server.on_event(RowsCounted(20))
-    server.written._on_rows(10, COMPACTION_PAUSE_BYTES)
-    assert server.are_paused
-    server.written._on_rows(20, COMPACTION_PAUSE_BYTES + 1)
-    assert not server.are_paused
 
 
 def test_compactions_resume_when_worker_fails(server: Server) -> None:
