@@ -4,6 +4,7 @@
     targets_table   the system table `alert_targets`
     state           when a lasting issue becomes an alert, and when that is resolved
     accidents       which destructive queries become an alert
+    routine         which of them are routine work
     service         which target is notified of what, and when
     messages        the payload for each kind of target
     splitting       long texts in parts

@@ -1,28 +1,32 @@
 """Reports destructive queries that are not routine, with the commands that repair them.
 
 One log entry deletes the findings of a burst, adds them to the history of their shapes and creates their alert. So
-each is reported once, whichever member leads. The alert is no issue: it has ended when it is created.
+each is reported once, whichever member leads. A run that goes on keeps its finding, and gets a last report when it has
+ended. The alert is no issue: it has ended when it is created.
 """
 
 from __future__ import annotations
 
 import logging
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 from uuid import uuid4
 
 from twisted.internet.defer import Deferred, maybeDeferred
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import format_time, plural
+from rewinddb.model.origin import QueryId
 from rewinddb.server.alerts import DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
-from rewinddb.server.data.destructive_queries import DAY_MS, DROPPED, FINDINGS, DestructiveQueries, DestructiveQuery
+from rewinddb.server.alerts.routine import MAX_SHAPES, SHAPES, ShapeHistory
+from rewinddb.server.data.destructive_queries import DROPPED, FINDINGS, OPEN_RUNS, DestructiveQueries, DestructiveQuery
 from rewinddb.server.data.protected_history import accident_effects
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments
@@ -31,35 +35,25 @@ log = logging.getLogger("rewinddb.server")
 
 QUIET_S: Final = 5.0  # a burst ends after this long without a finding
 MAX_BURST_S: Final = 30.0
-HISTORY_DAYS: Final = 35
-ROUTINE_DAYS: Final = 2
-UNUSUAL_GROWTH: Final = 10
-MAX_REMEMBERED: Final = 1000  # shapes, and reported queries that may still run
+MIN_ONGOING_MS: Final = 20_000
+MAX_REMEMBERED: Final = 1000  # runs that may still go on
 MAX_LISTED: Final = 10
+GOES_ON: Final = "The queries are still going on. Stop them, and use the command in the last report, which follows."
+HAS_ENDED: Final = "The queries have ended, and this report replaces the earlier one."
+EVENT: Final = "destructive query"  # in the event log
 NO_REPAIR: Final = "No checkpoint or backup reaches back that far, so it cannot be repaired from the history."
+
+_QUERY_TEXT: Final = re.compile(r" Query text: .*?(?= Destructive query: | The server's log has |$)")
 
 IsRecoverable = Callable[[str, int], bool]
 """Whether the history has a table or database as it was at a time, in milliseconds."""
 
 
-class ShapeHistory(Document, frozen=True, kw_only=True):
-    """The destructive queries of one shape, as (Unix day, the rows of that day's largest)."""
+class _Report(NamedTuple):
+    """`text` lacks the query's own, so that it may be logged."""
 
-    days: Sequence[tuple[int, int]] = ()
-
-    def is_routine(self, found: DestructiveQuery) -> bool:
-        today = found.time_ms // DAY_MS
-        earlier = (rows for day, rows in self.days if today - HISTORY_DAYS <= day < today)
-        return sum(found.rows < UNUSUAL_GROWTH * rows for rows in earlier) >= ROUTINE_DAYS
-
-    def including(self, found: DestructiveQuery) -> ShapeHistory:
-        today = found.time_ms // DAY_MS
-        days = {day: rows for day, rows in self.days if abs(today - day) <= HISTORY_DAYS}
-        days[today] = max(found.rows, days.get(today, 0))
-        return ShapeHistory(days=sorted(days.items()))
-
-
-SHAPES: Final = Collection("destructive_shapes", ShapeHistory)
+    found: DestructiveQuery
+    text: str
 
 
 class AccidentReporter:
@@ -84,16 +78,20 @@ class AccidentReporter:
         self._seconds = seconds
         self._burst: Mapping[str, DestructiveQuery] = {}
         self._began_s = self._grew_s = 0.0
-        self._reported: deque[str] = deque(maxlen=MAX_REMEMBERED)
+        self._own: deque[str] = deque(maxlen=MAX_REMEMBERED)  # the findings that this leader has made
+        self._reported: dict[str, str] = {}  # by finding: the ID in its last report, or "" if that said that it goes on
         self._reporting = document_update_task("the report of destructive queries")
 
     def tick(self) -> None:
         grown, now_s = self._queries.take_unrecorded(), self._seconds()
         if not self._documents.is_leader():
             self._burst = {}
-            self._queries.running.forget()
+            self._queries.forget()
+            self._own.clear()
             return
-        if effects := self._queries.running.update_effects(self._documents.catalog(), self._documents.now_ms()):
+        effects = self._queries.expiry_effects()
+        effects += self._queries.running.update_effects(self._documents.catalog(), self._documents.now_ms())
+        if effects:
             self._protect(effects)
         if grown:
             self._record(grown)
@@ -107,9 +105,12 @@ class AccidentReporter:
 
     def _record(self, findings: Sequence[DestructiveQuery]) -> None:
         catalog = self._documents.catalog()
-        effects = [
-            FINDINGS.put(catalog, one.key, replace(one, is_reported=one.key in self._reported)) for one in findings
-        ]
+        stored, effects = FINDINGS.all(catalog), []
+        for found in findings:
+            is_reported = found.key in self._reported or (found.key in stored and stored[found.key].is_reported)
+            effects.append(FINDINGS.put(catalog, found.key, replace(found, is_reported=is_reported)))
+            if found.key not in self._own:
+                self._own.append(found.key)
         maybeDeferred(self._propose, effects).addErrback(
             lambda failure: log.warning("could not record that %s (%s)", _summary(findings[0]), failure.value)
         )
@@ -120,68 +121,112 @@ class AccidentReporter:
         )
 
     def _report(self, catalog: Catalog) -> Iterator[Effect]:
-        shapes, accidents, protected = dict(SHAPES.all(catalog)), [], []
-        for found in sorted(FINDINGS.all(catalog).values(), key=lambda found: found.time_ms):
-            history = shapes.get(found.shape, ShapeHistory())
-            if not found.is_reported and not history.is_routine(found):
-                log.warning("destructive query: %s", self._describe(found))
-                accidents.append(found)
-                self._reported.append(found.key)
-            if found.is_reported or found in accidents[-1:]:
-                protected.append(found.first_index)
-            shapes[found.shape] = history.including(found)
-            yield FINDINGS.delete(found.key)
-        yield from accident_effects(catalog, protected, self._documents.now_ms())
-        newest = sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_REMEMBERED:]
-        yield from SHAPES.changes(catalog, dict(newest))
+        now_ms, active, shapes = self._documents.now_ms(), self._queries.active_keys(), dict(SHAPES.all(catalog))
+        by_shape: dict[str, list[DestructiveQuery]] = {}
+        for found in FINDINGS.all(catalog).values():
+            if found.key not in active or now_ms - found.time_ms >= MIN_ONGOING_MS:  # a short run gets one report
+                by_shape.setdefault(found.shape, []).append(found)
+        reports, protected = [], []
+        for shape, findings in by_shape.items():
+            history = shapes.get(shape, ShapeHistory()).including(findings)
+            for found in findings:
+                goes_on, is_accident = found.key in active, found.is_reported or not history.is_routine(found)
+                if is_accident and (report := self._new_report(found, goes_on=goes_on)):
+                    reports.append(report)
+                if not goes_on:
+                    shapes[shape] = history
+                    protected += [found.first_index] * is_accident
+                    yield FINDINGS.delete(found.key)
+                elif is_accident and not found.is_reported:
+                    yield FINDINGS.put(catalog, found.key, replace(found, is_reported=True))
+        yield from accident_effects(catalog, protected, now_ms)
+        yield from SHAPES.changes(
+            catalog, dict(sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_SHAPES:])
+        )
+        reports.sort(key=lambda report: (report.found.time_ms, report.found.first_index))
+        for report in reports:
+            log.warning("destructive query: %s", report.text)
+        for report in _largest(reports):
+            fields = {"tables": [report.found.name], "rows": report.found.rows}
+            yield from self._documents.log_event(EVENT, f"{EVENT}: {report.text}", fields)
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
-        if accidents and targets:
-            alert = _alert(accidents, targets, self._describe, self._documents.now_ms())
+        if reports and targets:
+            alert = _alert(reports, targets, now_ms)
             yield ALERTS.put(catalog, alert.id, alert)
 
-    def _describe(self, found: DestructiveQuery) -> str:
+    def _new_report(self, found: DestructiveQuery, *, goes_on: bool) -> _Report | None:
+        """Returns None if an earlier report has said the same."""
+        selection = QueryId.parse(found.selection or found.query)
+        if selection.last and found.key not in self._own:  # a former leader may have recorded only some of the queries
+            selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
+        earlier = self._reported.pop(found.key, "" if found.is_reported else None)
+        is_repeated = earlier == str(selection) or (goes_on and earlier == "")
+        self._reported[found.key] = earlier or "" if is_repeated else "" if goes_on else str(selection)
+        if len(self._reported) > MAX_REMEMBERED:
+            del self._reported[next(iter(self._reported))]
+        if is_repeated:
+            return None
         if not self._is_recoverable(found.name, found.time_ms):
             advice = NO_REPAIR
         elif found.action == DROPPED:
             advice = _undrop_advice(found, self._documents.catalog())
         else:
-            advice = f"To preview the repair, run `rewinddb undo {found.query} --dry-run`."
-        return f"{_summary(found)}. {advice}"
+            advice = f"To preview the repair, run `rewinddb undo {selection} --dry-run`."
+        state = [GOES_ON] if goes_on else [HAS_ENDED] * (earlier is not None)
+        return _Report(found, " ".join([f"{_summary(found, goes_on=goes_on)}.", *state, advice]))
 
 
-def _alert(
-    accidents: Sequence[DestructiveQuery],
-    targets: Sequence[str],
-    describe: Callable[[DestructiveQuery], str],
-    now_ms: int,
-) -> Alert:
+def _largest(reports: Sequence[_Report]) -> list[_Report]:
+    listed = sorted(reports, key=lambda report: -report.found.rows)[:MAX_LISTED]
+    return [report for report in reports if report in listed]
+
+
+def _alert(reports: Sequence[_Report], targets: Sequence[str], now_ms: int) -> Alert:
     """Lists the largest ones, newest first, which is the order in which they can be repaired."""
-    listed = sorted(accidents, key=lambda found: -found.rows)[:MAX_LISTED]
-    sentences = [f"Destructive query: {describe(found)}" for found in reversed(accidents) if found in listed]
-    if len(accidents) > MAX_LISTED:
-        sentences.append(f"The server's log has {len(accidents) - MAX_LISTED} more.")
+    sentences, findings = [], [report.found for report in reports]
+    for found, text in reversed(_largest(reports)):
+        sentences += [f"Destructive query: {text}", *[f"Query text: {_quoted(found.text)}."] * bool(found.text)]
+    if len(reports) > MAX_LISTED:
+        sentences.append(f"The server's log has {len(reports) - MAX_LISTED} more.")
+    queries = {found.query: found.queries for found in findings}
     return Alert(
         id=str(uuid4()),
         type=DESTRUCTIVE_QUERY,
         critical=True,
         description=" ".join(sentences),
-        info={"queries": len({found.query for found in accidents}), "rows": sum(found.rows for found in accidents)},
-        since_ms=min(accidents[0].time_ms, now_ms),
+        info={"queries": sum(queries.values()), "rows": sum(found.rows for found in findings)},
+        since_ms=min(findings[0].time_ms, now_ms),
         until_ms=now_ms,
         times=1,
         delivered=dict.fromkeys(targets),
     )
 
 
-def _summary(found: DestructiveQuery) -> str:
-    user = escape_line(found.user).replace("`", "'")  # only commands are in backticks
-    who, when = f"{user} from {found.address}", format_time(found.time_ms)
+def forget_texts_effects(catalog: Catalog) -> Iterator[Effect]:
+    """Removes the query texts from findings and undelivered alerts, for a purge."""
+    for key, found in FINDINGS.all(catalog).items():
+        yield FINDINGS.put(catalog, key, replace(found, text=""))
+    yield from map(OPEN_RUNS.delete, catalog.documents(OPEN_RUNS.name))
+    for key, alert in ALERTS.all(catalog).items():
+        if alert.type == DESTRUCTIVE_QUERY:
+            yield ALERTS.put(catalog, key, replace(alert, description=_QUERY_TEXT.sub("", alert.description)))
+
+
+def _quoted(text: str) -> str:
+    return escape_line(text).replace("`", "'")  # only commands are in backticks
+
+
+def _summary(found: DestructiveQuery, *, goes_on: bool = False) -> str:
+    origin = found.address if found.addresses == 1 else f"{found.address} and other addresses"
+    who, when = f"{_quoted(found.user)} from {origin}", format_time(found.time_ms)
     total = plural(found.total_rows, "row", grouped=True)
     if found.action == DROPPED:
         kind = "table" if "." in found.name else "database"
         return f"{who} dropped the {kind} {found.name} with {total} at {when}"
-    share = "all" if found.rows == found.total_rows else f"{'' if found.is_final else 'at least '}{found.rows:,} of the"
-    return f"{who} {found.action} {share} {total} of {found.name} at {when}"
+    is_exact = found.is_final and not goes_on
+    share = "all" if found.rows == found.total_rows else f"{'' if is_exact else 'at least '}{found.rows:,} of the"
+    when = f"at {when}" if found.queries == 1 else f"in {found.queries:,} queries since {when}"
+    return f"{who} {found.action} {share} {total} of {found.name} {when}"
 
 
 def _undrop_advice(found: DestructiveQuery, catalog: Catalog) -> str:

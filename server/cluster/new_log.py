@@ -42,6 +42,7 @@ CLUSTER_LOCAL_COLLECTIONS: Final = (
     "ended_replication",
     "alerts",
     "destructive_queries",
+    "open_write_runs",
     "protected_history",
     BARRIER_COLLECTION,
 )

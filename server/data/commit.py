@@ -163,10 +163,10 @@ class CommitGate:
         self, effects: list[Effect], durability: str, query: WritingQuery, new: int, *, is_last: bool
     ) -> Subscribe | None:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
-        tallies = self._destructive.count_rows(query, effects[new:]) if len(effects) > new else ()
+        may_be_destructive = len(effects) > new and self._destructive.count_rows(query, effects[new:])
         applied = self._submit(effects, durability, query, new, is_last)
-        if tallies:
-            self._destructive.record(query, tallies, is_last=is_last)
+        if may_be_destructive:
+            self._destructive.record(query, is_last=is_last)
         return applied
 
     def _close(self, batch: GatedBatch) -> None:

@@ -475,10 +475,10 @@ class Replica:
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
             effects = with_provenance_effects(self.catalog, effects, maybe_yield, created_ms)
             effects = self.keep_dropped_tables(effects, maybe_yield)
-            drops = self.destructive.count_drops(query, effects)
+            drop = self.destructive.count_drops(query, effects)
             position = self._propose(effects, query, are_rows=False)
-            if query is not None:
-                self.destructive.record(query, drops, is_last=True)
+            if drop is not None:
+                self.destructive.record_drop(drop)
             return position, result
 
         result = self._under_catalog_lock(propose)

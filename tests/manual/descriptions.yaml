@@ -5,7 +5,7 @@ system_tables:
   _debug_scratch: Scratch space for tests, as in RethinkDB
   activity: "[Write activity](fields.md#activity) over time. Read with `get`"
   alert_targets: "[Alert targets](monitoring.md#alerts)"
-  backup_log: The newest 2,000 backup and restore events
+  backup_log: The newest 2,000 events of backups, restores and destructive queries
   backup_schedules: "[Schedules](backup.md#schedules)"
   backup_tasks: "[Maintenance jobs](fields.md#backup_tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"

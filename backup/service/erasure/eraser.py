@@ -28,6 +28,7 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.kept_tables import release_effects
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.provenance import TableRecord
+from rewinddb.server.alerts.accidents import forget_texts_effects
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import Job, JobQueue
@@ -156,6 +157,7 @@ class Eraser:
                 *past.effects(catalog, _without_erased_keys(graph, planned)),
                 *scrub_jobs(catalog, [(_covered(graph, one), one.coverage.keys) for one in planned], purged),
                 *release_effects(catalog, released),
+                *(forget_texts_effects(catalog) if purged else ()),
                 *recorded,
             ]
 

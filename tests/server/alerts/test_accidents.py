@@ -2,13 +2,14 @@
 
 import random
 import re
+from collections import Counter
 
 import pytest
 from rethinkdb import r
 from twisted.internet.defer import succeed
 
 from rewinddb.server.alerts import startup
-from rewinddb.server.data import destructive_queries
+from rewinddb.server.data import destructive_queries, write_runs
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
 
@@ -37,7 +38,19 @@ class Site:
 
     def pass_days(self, days):
         for name in ("alpha", "beta"):
-            self.members.named(name).now_ms += days * 86_400_000
+            self.members.named(name).now_ms += round(days * 86_400_000)
+
+    def rows(self, table):
+        return {row["id"]: row for row in self.ask(table.coerce_to("array"))}
+
+    def repair(self, reports):
+        """Does what the commands of the reports do, in their order."""
+        for words in map(str.split, re.findall(r"`rewinddb ([^`]*)`", " ".join(reports))):
+            if words[0] == "undo":
+                job = self.members.leader.do("undos", queries=[words[1]])
+            else:
+                job = self.members.leader.do("restores", tables=[words[1]], to=f"index:{int(words[3]) - 1}")
+            assert job["state"] == "successful", job
 
     def reports(self):
         self.members.leader.pass_time(12)
@@ -56,6 +69,8 @@ def site(tmp_path, monkeypatch):
 @pytest.fixture
 def small(site, monkeypatch):
     monkeypatch.setattr(destructive_queries, "MIN_ROWS", 10)
+    monkeypatch.setattr(destructive_queries, "MIN_STORED_ROWS", 10)
+    monkeypatch.setattr(write_runs, "MIN_QUERY_ROWS", 5)
     return site
 
 
@@ -119,7 +134,7 @@ def test_small_table_counts_after_a_day(small):
 def test_burst_is_one_message_and_its_repair_is_none(small):
     small.fill("t", 20)
     for value in range(12):
-        small.ask(TABLE.update({"a": value}))
+        small.ask(TABLE.update({"abcdefghijkl"[value]: value}))
         small.members.leader.pass_time(1)
     [report] = small.reports()
     assert report.endswith("has 2 more.")
@@ -131,25 +146,166 @@ def test_burst_is_one_message_and_its_repair_is_none(small):
     assert (small.ask(TABLE.count()), small.reports()) == (20, [])
 
 
-def test_five_weeks_of_cleanups_and_accidents(small):
-    rng, runs = random.Random(1), {"nightly": 0, "weekly": 0}
-    for day in range(35):
-        expected = []
-        for name in ("nightly", "weekly")[: 1 if day % 7 else 2]:
-            is_huge = (name, day) in (("nightly", 9), ("nightly", 20))
-            small.fill(name, 300 if is_huge else rng.randint(10, 30))
-            small.ask(r.table(name).filter(r.row["id"] < 1000 + day).delete())
-            runs[name] += 1
-            expected += [name] * (is_huge or runs[name] <= 2)
-        if rng.random() < 0.3:
-            small.fill(name := f"t{day}", 15)
-            small.ask(rng.choice((r.table_drop(name), r.table(name).delete(), r.table(name).update({"card": 0}))))
-            expected.append(name)
-        small.members.leader.pass_time(rng.choice((1, 3, 12)))
-        small.members.let_lead(rng.choice(("alpha", "beta")))
-        assert sorted(re.findall(r"(?:of|table) test\.(\w+)", " ".join(small.reports()))) == sorted(expected), day
+@pytest.mark.parametrize(("rows", "pause_s"), [(60, 0), (61, 1), (63, 8)])
+def test_batches_are_one_accident_with_their_remainder(small, rows, pause_s):
+    small.fill("t", rows)
+    model = small.rows(TABLE)
+    while small.ask(TABLE.filter(r.row["id"] >= 0).limit(6).delete())["deleted"]:
+        small.members.leader.pass_time(pause_s)
+    small.members.leader.pass_time(30 * (pause_s > 5))
+    last = small.reports()[-1]
+    assert f"deleted all {rows} rows of test.t in {-(-rows // 6)} queries" in last and "limit(...).delete()" in last
+    small.repair([last])
+    assert small.rows(TABLE) == model
+
+
+@pytest.mark.parametrize("failover_at", [20, 270])
+def test_run_that_goes_on_gets_a_last_report_even_from_another_leader(small, failover_at):
+    small.fill("t", 300)
+    model = small.rows(TABLE)
+    for first in range(0, 300, 5):
+        small.ask(TABLE.between(first, first + 5).update({"card": "wrong"}))
+        small.members.leader.pass_time(1)
+        if first == failover_at:
+            small.members.let_lead("beta")
+    ongoing, last = small.reports()
+    assert "still going on" in ongoing and "have ended" in last
+    small.repair([last])
+    assert small.rows(TABLE) == model
+
+
+def test_command_spares_the_same_text_in_another_database_and_later_small_queries(small):
+    small.ask(r.db_create("staging").do(lambda _: r.db("staging").table_create("t")))
+    small.ask(TABLE.insert([{"id": key} for key in range(3)]), db=r.db("staging"))
+    small.fill("t", 40)
+    model = small.rows(TABLE)
+    for low, high, options in ((0, 10, {}), (0, 2, {"db": r.db("staging")}), (10, 20, {}), (20, 22, {}), (30, 32, {})):
+        small.ask(TABLE.between(low, high).delete(), **options)
+    small.repair(small.reports())
+    assert small.rows(TABLE) == {key: row for key, row in model.items() if key not in (30, 31)}
+    assert small.ask(TABLE.count(), db=r.db("staging")) == 1
+
+
+@pytest.mark.parametrize(
+    ("rows", "query", "is_reported"),
+    [
+        (1, TABLE.delete(), True),
+        (3, TABLE.delete(), True),
+        (8, TABLE.filter(r.row["id"] >= 0).delete(), True),
+        (3, TABLE.filter(r.row["id"] >= 0).delete(), False),
+        (8, TABLE.filter(r.row["id"] > 0).delete(), False),
+        (8, TABLE.update({"a": 1}), False),
+    ],
+    ids=["one row", "three", "filter", "few by filter", "all but one", "update"],
+)
+def test_emptying_a_small_table_counts_after_a_day(small, rows, query, is_reported):
+    for days in (0, 1):
+        small.pass_days(days)
+        small.fill("t", rows)
+        small.ask(query)
+        assert len(small.reports()) == (is_reported and days)
+
+
+def test_run_protects_the_history_from_its_first_query(small):
+    small.fill("t", 100)
+    first_index = small.members.leader.log.applied_index + 1
+    for _ in range(6):
+        small.ask(TABLE.limit(5).delete())
+    assert len(small.reports()) == 1
+    small.members.leader.pass_time(70)
+    assert min(destructive_queries.protected_entries(small.members.leader.machine.catalog, 0)) == first_index
+    assert not small.members.leader.stored(destructive_queries.OPEN_RUNS.name)
+    [event] = small.ask(SYSTEM.table("backup_log").filter({"event": "destructive query"}).coerce_to("array"))
+    assert (event["tables"], event["rows"]) == (["test.t"], 30)
+
+
+def test_hourly_job_is_reported_twice(small):
+    counts = []
+    for _ in range(4):
+        small.fill("t", 20)
+        small.ask(TABLE.delete())
+        counts.append(len(small.reports()))
+        small.pass_days(1 / 24)
+    assert counts == [1, 1, 0, 0]
+
+
+class Shop:
+    """The work of one day, and the accidents that may be planted in it. Each returns the tables that it harms."""
+
+    OPTIONAL = ("name", "email", "phone", "bio", "city", "plan", "theme", "locale")
+
+    def __init__(self, site):
+        self.site, self.rng, self.day = site, random.Random(1), 0
+        site.ask(r.db_create("staging").do(lambda _: r.db("staging").table_create("orders")))
+        for name, rows in (("users", 40), ("orders", 30), ("sessions", 3), ("plans", 2), ("events", 0), ("carts", 0)):
+            site.fill(name, rows)
+        for day in range(-3, 0):
+            self._add_day(day)
+
+    def _add_day(self, day):
+        self.site.fill(f"visits_{100 + day}", self.rng.randint(10, 15))
+        self.site.ask(r.table("events").insert([{"id": day * 100 + n, "day": day} for n in range(12)]))
+
+    def traffic(self):
+        """An ORM saves optional fields, and a small table of sessions fills and empties."""
+        ask, rng = self.site.ask, self.rng
+        for key in range(0, 12, 4):
+            saved = {name: rng.choice((None, self.day)) for name in self.OPTIONAL if rng.random() < 0.5}
+            ask(r.table("users").between(key, key + 4).update(saved | {f"u{rng.randrange(99)}": self.day}))
+            ask(r.table("users").between(key, key + 4).update({"seen": self.day}))
+            ask(r.table("sessions").insert([{}] * rng.randint(1, 3)))
+            ask(r.table("sessions").filter(r.row.has_fields("id")).limit(4).delete())
+
+    def routine_jobs(self):
+        self._add_day(self.day)
+        self._expire_events(self.day - 2)
+        self.site.ask(r.table_drop(f"visits_{97 + self.day}"))
+        self.site.ask(r.table("orders").insert([{}] * self.rng.randint(20, 35)), db=r.db("staging"))
+        self.site.ask(r.table("orders").delete(), db=r.db("staging"))
+        if self.day % 7 == 0:
+            self.site.fill("carts", self.rng.randint(20, 30))
+            self._delete_in_batches("carts")
+
+    def _expire_events(self, before):
+        self.site.ask(r.table("events").filter(r.row["day"] < before).delete())
+
+    def _delete_in_batches(self, name):
+        while self.site.ask(r.table(name).limit(7).delete())["deleted"]:
+            pass
+
+    def accidents(self):
+        """Returns by day the tables that an accident harms, and the accident."""
+        ask, visits = self.site.ask, [f"visits_{98 + self.day + n}" for n in range(3)]
+        pages = [r.table("users").between(low, low + 8).update({"email": "wrong"}) for low in range(0, 40, 8)]
+        return {
+            5: (["orders"], lambda: ask(r.table("orders").delete())),  # the script for staging
+            9: (["events"], lambda: self._expire_events(999)),
+            13: (["users"], lambda: self._delete_in_batches("users")),
+            17: (visits, lambda: [ask(r.table_drop(name)) for name in visits]),
+            22: (["plans"], lambda: ask(r.table("plans").delete())),
+            26: (["users"], lambda: list(map(ask, pages))),
+            30: (["events"], lambda: self._expire_events(999)),
+        }
+
+
+def test_five_weeks_of_routine_and_accidents(small):
+    shop, routine = Shop(small), Counter()
+    for shop.day in range(35):
+        shop.traffic()
+        shop.routine_jobs()
+        small.members.leader.pass_time(shop.rng.choice((1, 3)))
+        small.members.let_lead(shop.rng.choice(("alpha", "beta")))
+        routine.update(re.findall(r"(?:of|table) (\w+\.[a-z]+)", " ".join(small.reports())))
+        if shop.day in shop.accidents():
+            names, accident = shop.accidents()[shop.day]
+            model = [small.rows(r.table(name)) for name in names]
+            accident()
+            reports = small.reports()
+            assert sorted(re.findall(r"(?:of|table) test\.(\w+)", " ".join(reports))) == names, shop.day
+            small.repair(reports)
+            assert [small.rows(r.table(name)) for name in names] == model, shop.day
         small.pass_days(1)
-    small.pass_days(35)
-    small.fill("nightly", 10)
-    small.ask(r.table("nightly").filter(r.row["id"] < 1000).delete())
+    assert routine == dict.fromkeys(("test.events", "test.visits", "staging.orders", "test.carts"), 2)
+    small.pass_days(36)
+    shop._expire_events(shop.day - 1)
     assert len(small.reports()) == 1, "it is no longer routine"

@@ -17,7 +17,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, delete_effect, put_effect
 from rewinddb.server.alerts.documents import ALERTS, TARGETS
 from rewinddb.server.cluster.new_log import DISABLED_COLLECTIONS, DROPPED_COLLECTIONS, copy_effects
-from rewinddb.server.data.destructive_queries import FINDINGS
+from rewinddb.server.data.destructive_queries import FINDINGS, OPEN_RUNS
 from rewinddb.server.data.protected_history import PROTECTIONS
 from rewinddb.server.integrity import comparison
 from rewinddb.server.jobs.documents import Timestamp
@@ -28,7 +28,12 @@ from rewinddb.server.system_tables.server_info import SERVERS
 def test_collection_names_match_their_owners():
     backup = (VAULTS, PURGES)
     replication = (SOURCES, REPLICATED_TABLES, REPLICATED_USERS, *PER_TABLE, ACCOUNTS, ENDED_REPLICATION, OWNERSHIP)
-    assert set(DROPPED_COLLECTIONS) ^ {comparison.COMPARISONS.name, PROMISED_IMAGES.name, FINDINGS.name} == {
+    assert set(DROPPED_COLLECTIONS) ^ {
+        comparison.COMPARISONS.name,
+        PROMISED_IMAGES.name,
+        FINDINGS.name,
+        OPEN_RUNS.name,
+    } == {
         SERVERS.name,
         COPY_STATES,
         *(one.name for one in (*backup, *replication, ALERTS, PROTECTIONS)),
