@@ -28,6 +28,7 @@ from rewinddb.app.server_process import ServerProcess
 TRACED_TOKEN: Final = 0x7ACED
 REPORT: Final = "bytecodes: "
 REPEATS: Final = 60
+OTHER_ROWS: Final = 2000  # writes to a table of this size are counted for the reports of destructive queries
 TABLE: Final = r.table("docs")
 SERVER: Final = (sys.executable, "-c", "from benchmarks.bytecodes import serve; serve()")
 QUERIES: Final[dict[str, Callable[[str], Any]]] = {
@@ -35,6 +36,7 @@ QUERIES: Final[dict[str, Callable[[str], Any]]] = {
     "the first get of a row": TABLE.get,
     "a repeated get": lambda _: TABLE.get("key 0"),
     "a durable update": lambda key: TABLE.get(key).update({"n": r.row["n"] + 1}),
+    "an update of a range": lambda key: TABLE.between(key, f"{key}!").update({"n": r.row["n"] + 1}),
     "a durable delete": lambda key: TABLE.get(key).delete(),
     "a soft insert": lambda key: TABLE.insert({"id": key, "n": 0}, durability="soft"),
 }
@@ -81,6 +83,7 @@ def count(source: Path) -> dict[str, Counter[str]]:
     ):
         with app_user.connect(server.port) as conn:
             r.table_create("docs").run(conn)
+            TABLE.insert(r.range(OTHER_ROWS).map({"id": r.row})).run(conn)
         driver = app_user.driver(server.port)
         for make in QUERIES.values():
             for number in range(REPEATS):

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 from rethinkdb import r
+from rethinkdb.errors import ReqlAvailabilityError
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
@@ -79,19 +80,23 @@ def test_accidents_are_reported_once_by_the_next_leader(cluster, web):
     leader = cluster.grow(3).leader()
     follower = cluster.followers()[0]
     alerts(follower, "add", "hook", web.url, "--destructive-queries", "--critical-only")
-    names = ("orders", "coupons")
+    names = ("orders", "coupons", "carts")
     with follower.connect() as conn:
         for name in names:
             r.table_create(name).run(conn)
             r.table(name).insert([{"id": key, "card": None} for key in range(1500)]).run(conn)
         r.table("orders").filter(r.row["id"] >= 50).delete().run(conn)
         r.table_drop("coupons").run(conn)
+        batch = r.table("carts").limit(110).delete()
+        for _ in range(3):
+            batch.run(conn)
         leader.kill()
-        wait_until(lambda: "undrop" in str(web.documents), "the report")
+        wait_until(lambda: not batch.run(conn)["deleted"], "the last batch", tolerate=ReqlAvailabilityError)
+        wait_until(lambda: "undrop" in str(web.documents) and "carts" in str(web.documents), "the reports")
         for command in re.findall("`rewinddb (un[^`]*)`", str(web.documents)):
             output = run_cli(*command.split(), "-c", f"127.0.0.1:{follower.driver_port}").output
             for repair in re.findall("To carry this out: rewinddb (.*)", output):
                 run_cli(*shlex.split(repair))
-        assert [r.table(name).count().run(conn) for name in names] == [1500, 1500]
-    assert str(web.documents).count("Destructive query") == 2
+        assert [r.table(name).count().run(conn) for name in names] == [1500] * 3
+    assert str(web.documents).count("Destructive query") == 3
     assert "deleted 1,450 of the 1,500 rows of test.orders" in str(web.documents)
