@@ -119,6 +119,12 @@ def test_proved_period_can_be_undone_under_a_new_leader(shop):
     assert (ORDERS.order_by("id")["price"].run(there), undo["in_conflict"]) == ([35, 10, 10, 10, 10], {"price": 1})
 
 
+def test_alert_target_is_warned_that_proxied_queries_are_not_reported(shop):
+    proxy, _ = shop
+    said = proxy.cli("alerts", "add", "team", "http://127.0.0.1:9/", "--destructive-queries")
+    assert "not reported as destructive" in said
+
+
 def test_only_database_is_undropped(shop):
     proxy, there = shop
     r.db_drop("shop").run(there)
