@@ -127,13 +127,13 @@ class FeedCursor:
             items += texts
             size += sum(map(len, texts))
             env.fibers.maybe_yield()
-            if not texts and not _is_any_ready(env.feeds):
+            if any(feed.ends_response for feed in env.feeds) if texts else not _is_any_ready(env.feeds):
                 break
         self._was_full = len(items) >= max_rows or size >= max_bytes
         items, self._left = split_batch(items, size, 1, max_rows, max_bytes)
         now_s = env.world.now_s()
         for feed in env.feeds:
-            feed.last_sent_s = now_s
+            feed.last_sent_s, feed.ends_response = now_s, False
         return Response(PARTIAL, items, self._notes(), cursor=self)
 
     def _wait(self, began_s: float) -> bool:

@@ -160,6 +160,8 @@ class ResumableFeed(RowChangeFeed):
         erased_keys = set()
         until = min(max(ahead.values()).log_index, self._opened_at.log_index)
         for change in past_changes(env, self._table, after, until, self._may_contain):
+            if isinstance(change, Progress):
+                continue
             if isinstance(change, ErasedChange):
                 erased_keys.add(change.key)
             elif change.key in erased_keys and any(
@@ -171,9 +173,14 @@ class ResumableFeed(RowChangeFeed):
                 raise refusal("a row was erased and written again, and only some parts of the union have reported that")
 
     def _replay(self, env: Env, after: Progress) -> Iterator[Rows]:
-        """Yields the elements for the changes between a position and the opening of the feed."""
+        """Yields the elements for the changes between a position and the opening of the feed.
+
+        That may take longer than the subscriber waits, so heartbeats report the position reached. None comes before its
+        interval has passed, so that the first heartbeat still marks the end of a short replay.
+        """
         out: Rows = []
-        size = 0
+        size, seconds, interval_s = 0, env.world.seconds, self.options.heartbeat_s or inf
+        heartbeat_due_s = seconds() + interval_s
         changes = past_changes(env, self._table, after, self._opened_at.log_index, self._may_contain)
         others = [feed for feed in self._group if feed is not self]
         for number, change in enumerate(changes, 1):
@@ -183,14 +190,13 @@ class ResumableFeed(RowChangeFeed):
                     yield out
                     out, size = [], 0
             self._reached = Progress(change.log_index, change.ordinal)
-            if type(change) is KeyOnlyChange:  # a part that needs the old row to delete its copy later must refuse
-                for feed in self._parts_ahead(self._reached._replace(copies=0)):
-                    if feed._may_contain(change.key):
-                        feed._partial_elements(change)
-            is_begun = self._reached[:2] == after[:2] and not isinstance(change, ErasedChange)
-            out += self.elements([change])[after.copies if is_begun else 0 :]
-            size += change.size
-            if not number % REPLAY_CHANGES or size >= CHUNK_BYTES:
+            if not isinstance(change, Progress):
+                out += self._replayed_elements(change, after)
+                size += change.size
+            if isinstance(change, Progress) or not number % REPLAY_CHANGES or size >= CHUNK_BYTES:
+                if seconds() >= heartbeat_due_s:
+                    out.append(self._typed({"position": self._position(self._reached)}, "heartbeat"))
+                    self.ends_response, heartbeat_due_s = True, seconds() + interval_s
                 yield out
                 out, size = [], 0
         self._next_replayed = NOT_REPLAYING
@@ -198,6 +204,14 @@ class ResumableFeed(RowChangeFeed):
         for other in others:
             while other._next_replayed != NOT_REPLAYING:
                 yield []
+
+    def _replayed_elements(self, change: SharedChange, after: Progress) -> Rows:
+        if type(change) is KeyOnlyChange:  # a part that needs the old row to delete its copy later must refuse
+            for feed in self._parts_ahead(Progress(change.log_index, change.ordinal, 0)):
+                if feed._may_contain(change.key):
+                    feed._partial_elements(change)
+        is_begun = (change.log_index, change.ordinal) == after[:2] and not isinstance(change, ErasedChange)
+        return self.elements([change])[after.copies if is_begun else 0 :]
 
     def _may_contain(self, key: bytes) -> bool:
         """Whether the row with this primary key can be in the feed."""

@@ -24,6 +24,8 @@ from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.table_log import RowWrite, check_retained, got_its_name, row_writes
 
 BATCH_BYTES: Final = 4 << 20  # of writes whose old rows are looked up together
+BATCH_WORK: Final = 20_000  # writes that one batch may pass over
+ENTRY_WORK: Final = 10  # what reading an entry counts in addition
 WRITE_BYTES: Final = 1024  # counted for each write, whose old row has an unknown size
 
 
@@ -59,8 +61,7 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
         progress.log_index <= one.after for one in record_of(env.data.catalog, table).revivals
     ):
         raise _replaced(table)
-    if check_replayable(env, position, progress, until, needs_old_rows=True):
-        check_erased_keys(env, {table.table_id: table.name}, progress, until)
+    check_replayable(env, position, progress, until, needs_old_rows=True)
     if part.source is None and got_its_name(env, table.table_id, progress.next_entry, until):
         raise _replaced(table)
     return progress
@@ -121,13 +122,14 @@ def _replaced(table: Table) -> ReqlError:
 
 def check_erased_keys(env: Env, names: Mapping[int, str], after: Progress, until: int) -> None:
     """Raises ReqlOpFailedError if a predecessor's log may hide a deletion in one of the tables, given by ID."""
-    erased = erasure_list(env)()
+    erased, first = erasure_list(env)(), after.next_entry
     for table_id, name in names.items():
-        if erased.affects(table_id, after.next_entry - 1):
-            _check_erased_keys_are_known(env, table_id, name, after.next_entry, until)
+        may_hide = erased.affects(table_id, first - 1) and not _knows_erased_keys(env, table_id, first, until)
+        if may_hide and any(_has_hidden_key(writes) for _, writes in row_writes(env, table_id, first, until)):
+            raise _hidden_deletion(name)
 
 
-def _check_erased_keys_are_known(env: Env, table_id: int, name: str, first: int, until: int) -> None:
+def _knows_erased_keys(env: Env, table_id: int, first: int, until: int) -> bool:
     """Entries from a vault hide even the keys of erased rows. An erasure's own entry names only those that it found."""
     erasures = [
         one
@@ -135,21 +137,27 @@ def _check_erased_keys_are_known(env: Env, table_id: int, name: str, first: int,
         if one.log_index >= first and table_id in dict(one.tables)
     ]
     unnamed = {digest for one in erasures for digest in one.keys.digests}
-    has_hidden_writes = False
-    for log_index, writes in row_writes(env, table_id, first, until):
-        has_hidden_writes = has_hidden_writes or any(write.key == HIDDEN_KEY for write in writes)
-        for secret in {one.keys.secret for one in erasures if one.log_index == log_index}:
-            unnamed -= {keyed_digest(secret, write.key) for write in writes}
-    if has_hidden_writes and unnamed:
-        raise refusal(f"a row of table `{name}` may have been deleted since, and its key has been erased")
+    for one in erasures:
+        for _, writes in row_writes(env, table_id, one.log_index, min(one.log_index, until)):
+            unnamed -= {keyed_digest(one.keys.secret, write.key) for write in writes}
+    return not unnamed
+
+
+def _has_hidden_key(writes: list[RowWrite]) -> bool:
+    return any(write.key == HIDDEN_KEY for write in writes)
+
+
+def _hidden_deletion(name: str) -> ReqlError:
+    return refusal(f"a row of table `{name}` may have been deleted since, and its key has been erased")
 
 
 def past_changes(
     env: Env, table: Table, after: Progress, until: int, may_contain: Callable[[bytes], bool]
-) -> Iterator[SharedChange]:
+) -> Iterator[SharedChange | Progress]:
     """Yields the changes up to entry `until` that are not completely delivered, of the keys that a feed may contain.
 
-    Of a row that was erased since, only deletions are reported.
+    Of a row that was erased since, only deletions are reported. After each batch of entries it yields their end, so
+    that a feed advances even if they have nothing for it. Raises ReqlOpFailedError at an entry that hides a deletion.
     """
     table_id, erased = table.table_id, erasure_list(env)
     old_rows = OldRows(env, table_id, after.next_entry)
@@ -157,8 +165,16 @@ def past_changes(
     def is_due(log_index: int, ordinal: int) -> bool:
         return (log_index, ordinal, ALL) > after
 
-    for batch in _batches(row_writes(env, table_id, after.next_entry, until), may_contain):
-        old_rows.load([(index, [writes[at] for at in writes if is_due(index, at)]) for index, writes in batch])
+    def entries() -> Iterator[tuple[int, list[RowWrite]]]:
+        may_hide = has_erasures(env, table, after) and not _knows_erased_keys(env, table_id, after.next_entry, until)
+        for entry in row_writes(env, table_id, after.next_entry, until):
+            if may_hide and _has_hidden_key(entry[1]):
+                raise _hidden_deletion(table.name)
+            yield entry
+
+    for batch, last_index in _batches(entries(), may_contain):
+        if batch:
+            old_rows.load([(index, [writes[at] for at in writes if is_due(index, at)]) for index, writes in batch])
         for index, writes in batch:
             olds = old_rows.replaced_by(index, list(writes.values()))
             for (ordinal, (key, new, _)), old in zip(writes.items(), olds, strict=True):
@@ -172,6 +188,7 @@ def past_changes(
                     yield KeyOnlyChange(index, _with_key_only(table, key, new), ordinal)
                 elif old != new:
                     yield SharedChange(index, PastChange(table_id, key, old, new), ordinal)
+        yield Progress(last_index)
 
 
 def has_erasures(env: Env, table: Table, after: Progress) -> bool:
@@ -181,19 +198,20 @@ def has_erasures(env: Env, table: Table, after: Progress) -> bool:
 
 def _batches(
     entries: Iterator[tuple[int, list[RowWrite]]], may_contain: Callable[[bytes], bool]
-) -> Iterator[list[tuple[int, dict[int, RowWrite]]]]:
-    """Yields lists of (log index, selected writes by ordinal)."""
-    batch, size = [], 0
+) -> Iterator[tuple[list[tuple[int, dict[int, RowWrite]]], int]]:
+    """Yields lists of (log index, selected writes by ordinal), each with the last log index that it covers."""
+    batch, size, work = [], 0, 0
     for log_index, writes in entries:
         selected = {at: write for at, write in enumerate(writes) if write.key != HIDDEN_KEY and may_contain(write.key)}
         if selected:
             batch.append((log_index, selected))
             size += sum(WRITE_BYTES + len(write.new or b"") for write in selected.values())
-        if size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
+        work += ENTRY_WORK + len(writes)
+        if size >= BATCH_BYTES or work >= BATCH_WORK:
+            yield batch, log_index
+            batch, size, work = [], 0, 0
     if batch:
-        yield batch
+        yield batch, log_index
 
 
 def erasure_list(env: Env) -> Callable[[], ErasureList]:

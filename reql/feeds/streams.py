@@ -85,6 +85,7 @@ class FeedStream(Stream):
         self._begun = False
         self._initial: Any = None
         self.last_sent_s = 0.0
+        self.ends_response = False  # its last chunk must be sent now, although more is ready
         env.feeds.append(env.own(self))
 
     def notes(self) -> list[int]:

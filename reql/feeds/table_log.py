@@ -31,15 +31,14 @@ def check_retained(env: Env, log_index: int) -> None:
 
 
 def row_writes(env: Env, table_id: int, low: int, high: int) -> Iterator[tuple[int, list[RowWrite]]]:
-    """Yields (log index, writes) for the entries from `low` to `high` that write to the table."""
+    """Yields (log index, writes) for the entries from `low` to `high`. Most may have none, but show the progress."""
     for log_index, effects in entry_effects(env, (table_id,), low, high):
         writes = [
             RowWrite(key, row, query.new == len(query.effects))
             for query in OriginReader().read(log_index, effects)
             for _, key, row in row_changes(query.effects, (table_id,))
         ]
-        if writes:
-            yield log_index, writes
+        yield log_index, writes
 
 
 def got_its_name(env: Env, table_id: int, low: int, high: int) -> bool:
@@ -59,7 +58,6 @@ def entry_effects(env: Env, table_ids: Collection[int], low: int, high: int) -> 
         check_retained(env, low)  # the log may be trimmed while a slow client reads
         entries = env.data.retained.replay_log(low, high, CHUNK_ENTRIES, CHUNK_BYTES, table_ids)
         for log_index, payload in entries:
-            if payload:
-                yield log_index, decode_for_tables(payload, table_ids).effects
+            yield log_index, decode_for_tables(payload, table_ids).effects if payload else []
             env.maybe_yield()
         low = entries[-1][0] + 1

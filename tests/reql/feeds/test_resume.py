@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
+from itertools import count
 from typing import Any
 
 import orjson
@@ -485,6 +486,22 @@ def test_heartbeat_keeps_the_position_of_a_quiet_table_valid(world):
     world.trim_log()
     write(world, ("put", 1, 1))
     assert world.missed(T, heartbeat["position"]) == [(None, {"id": 1, "v": 1})]
+
+
+@pytest.mark.parametrize("query", [T.get(0), T.filter({"v": 0}), T.get_all(0).union(T.filter({"v": -1}))], ids=str)
+def test_subscriber_that_reconnects_at_each_heartbeat_of_a_long_replay_catches_up(world, monkeypatch, query):
+    monkeypatch.setattr(resume, "BATCH_WORK", 50)
+    position = world.position(query)
+    for number in range(1, 60):
+        write(world, ("put", number, number) if number % 20 else ("put", 0, 0 if number == 20 else -1))
+    expected, received, positions = world.missed(query, position), [], [position]
+    monkeypatch.setattr(world, "seconds", count().__next__)
+    while positions.count(positions[-1]) == 1:
+        cursor, elements = world.open(query.changes(heartbeat=1, resume_after=positions[-1]))
+        cursor.close()
+        received += [(one["old_val"], one["new_val"]) for one in elements if "new_val" in one]
+        positions.append(elements[-1]["position"])
+    assert received == expected != [] and len(positions) > 5
 
 
 def test_ready_state_has_the_position_after_the_initial_values(world):
