@@ -72,6 +72,9 @@ PARTS: Final = {
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
     "memory": Part(QUERIES, "start_and_memory --rows 300000 --cache-mb 256", "--rows 10000"),
+    "large_limits": Part(QUERIES, "large_table --rows 1000000,10000000 --only memory,deletion,queries", "--rows 4000"),
+    "large_member": Part(QUERIES, "large_table --rows 1000000 --only member", "--rows 40000"),
+    "large_bulk": Part(QUERIES, "large_table --rows 1000000 --only bulk", "--rows 4000"),
     "container": Part(QUERIES, "container", "--megabytes 5"),
     "many_tables": Part(QUERIES, "many_tables", "--tables 30"),
     "initial_copy": Part(QUERIES, "initial_copy --rows 30000", "--rows 5000"),
@@ -83,7 +86,9 @@ PARTS: Final = {
     "recovery": Part(
         BACKUPS, "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby", "--sizes 10"
     ),
-    "large_table": Part(BACKUPS, "large_table --rows 100000,1000000", "--rows 2000,4000"),
+    "large_table": Part(
+        BACKUPS, "large_table --rows 100000,1000000 --only undrop,restore,undo,erased,vault", "--rows 2000,4000"
+    ),
     "damage": Part(BACKUPS, "damage --sizes 50,500", "--sizes 50 --rounds 1"),
     "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),
     "bad_deployment": Part(BACKUPS, "bad_deployment", "--rows 100 --writes 1000 --rounds 1"),

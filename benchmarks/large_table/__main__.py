@@ -13,7 +13,7 @@ from typing import Final
 
 import click
 
-from benchmarks.large_table import past, repairs
+from benchmarks.large_table import bulk, limits, past, queries, repairs
 from benchmarks.large_table.built_table import BuiltTable, build_table
 from benchmarks.tables import print_columns, print_row
 from integration import ROOT
@@ -25,6 +25,11 @@ PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     "undo": repairs.measure_undo,
     "erased": past.measure_after_erasure,
     "vault": past.measure_from_vault,
+    "memory": limits.measure_memory,
+    "deletion": limits.measure_deletion,
+    "member": limits.measure_new_member,
+    "queries": queries.measure_queries,
+    "bulk": bulk.measure_bulk_work,
 }
 
 
@@ -38,7 +43,8 @@ PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     help="Keeps a data directory `table-N` for each size, for later runs. [build/large-tables]",
 )
 @click.option("--program", type=click.Path(exists=True), help="Measure another build's `rewinddb`.")
-def main(rows: str, only: str, tables: Path, program: str | None) -> None:
+@click.option("--baseline", type=click.Path(exists=True), help="Compare gets and inserts with this `rewinddb`.")
+def main(rows: str, only: str, tables: Path, program: str | None, baseline: str | None) -> None:
     selected = only.split(",")
     if unknown := set(selected) - set(PARTS):
         raise click.BadParameter(f"there is no part {min(unknown)!r}.", param_hint="--only")
@@ -49,7 +55,8 @@ def main(rows: str, only: str, tables: Path, program: str | None) -> None:
     for size in sorted(map(int, rows.split(","))):
         with tempfile.TemporaryDirectory(prefix=".run-", dir=tables) as work_dir:  # hard links need one file system
             table = BuiltTable(tables / f"table-{size}", size, Path(work_dir), [program] if program else COMMAND)
-            if not table.data_dir.exists():
+            table.baseline = [baseline] if baseline else ()
+            if not table.data_dir.exists() and selected != ["bulk"]:  # which loads its own
                 build_table(table)
             for part in selected:
                 PARTS[part](table)

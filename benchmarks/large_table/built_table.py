@@ -35,6 +35,7 @@ class BuiltTable:
     rows: int
     work_dir: Path
     program: Sequence[str]
+    baseline: Sequence[str] = ()  # another build, for the parts that compare two
     figures: dict[str, float] = field(default_factory=dict)
 
     def report(self, label: str, figure: float) -> None:

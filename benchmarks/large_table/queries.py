@@ -1,0 +1,51 @@
+"""The CPU time of gets and inserts. With a baseline, both builds run throughout, and are measured in turns."""
+
+from __future__ import annotations
+
+import random
+import statistics
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from dataclasses import replace
+from itertools import count
+from typing import Any, Final
+
+from benchmarks.closed_loop import encode, run
+from benchmarks.large_table.built_table import BuiltTable
+from benchmarks.large_table.orders import ORDERS, as_term, order
+
+ROUNDS: Final = 15  # after the first, which warms up
+CLIENTS: Final = 16
+HOT_ROWS: Final = 2000
+BATCH_ROWS: Final = 200
+
+
+def measure_queries(table: BuiltTable) -> None:
+    numbers = count(table.rows)
+    workloads: dict[str, tuple[Callable[[], Any], int, int]] = {  # (query, queries per round, rows per query)
+        "get of a cached row": (lambda: _get(min(HOT_ROWS, table.rows)), 8000, 1),
+        "get of any row": (lambda: _get(table.rows), 4000, 1),
+        "insert of one row": (lambda: ORDERS.insert(as_term(order(next(numbers)))), 1000, 1),
+        "insert in batches": (lambda: ORDERS.insert(as_term(_batch(numbers))), CLIENTS, BATCH_ROWS),
+    }
+    builds = [table, *([replace(table, program=table.baseline)] if table.baseline else [])]
+    with ExitStack() as stack:
+        servers = [stack.enter_context(build.serve()).process for build in builds]
+        for name, (make, queries, rows) in workloads.items():
+            costs: list[list[float]] = [[] for _ in servers]
+            for number in range(1 + ROUNDS):
+                bodies = [encode(make()) for _ in range(queries)]
+                for server, own in list(zip(servers, costs, strict=True))[:: 1 if number % 2 else -1]:
+                    own.append(run(server.port, server.pid, bodies, CLIENTS, 0, queries).cpu_us / rows)
+            table.report(f"{name}, CPU µs per row", statistics.median(costs[0][1:]))
+            if table.baseline:
+                ratios = [ours / theirs for ours, theirs in zip(*costs, strict=True)]
+                table.report(f"{name}, % of the baseline's", 100 * statistics.median(ratios[1:]))
+
+
+def _get(rows: int) -> Any:
+    return ORDERS.get(order(random.randrange(rows))["id"])
+
+
+def _batch(numbers: Iterator[int]) -> list[dict[str, Any]]:
+    return [order(next(numbers)) for _ in range(BATCH_ROWS)]
