@@ -13,6 +13,7 @@ import asyncio
 import os
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from twisted.internet.defer import Deferred
@@ -52,17 +53,20 @@ from rewinddb.server.data.constraint_audit import ConstraintAudit
 from rewinddb.server.data.deleted_log import DeletedLogMonitor
 from rewinddb.server.data.disk_reads import PrefetchingMachine
 from rewinddb.server.data.disk_space import DiskSpaceMonitor
+from rewinddb.server.data.dropped_space import DroppedSpaceCollector
 from rewinddb.server.data.expiry import paused_issues
 from rewinddb.server.data.index_building import IndexBuildScheduler
 from rewinddb.server.data.live.query import LiveLimits
 from rewinddb.server.data.live.registry import LiveQueries
-from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
+from rewinddb.server.data.log_retention import AdvancingMembers, CatchUpRetention, LogRetention
+from rewinddb.server.data.old_files import OldFileRewriter
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.data.views import views_table
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.tls import certificate_issues
+from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.monitoring.issues import IssueRegistry
@@ -137,7 +141,6 @@ class Assembly:
         self.storage: Storage = Storage(
             settings,
             directory,
-            reactor=self.reactor,
             loop=loop,
             cache_bytes=memory.own_cache_bytes,
             listeners=MachineListeners(self._rows_changed, self._catalog_changed, None, self.readers.on_index_ready),
@@ -180,6 +183,7 @@ class Assembly:
             disk=self.inherited.disk,
             disk_name=self.inherited.disk_name,
             required_bytes=self.cluster_service.snapshots.required_bytes,
+            soon=self._loop.call_soon,
         )
         self.log_retention = retention = LogRetention(
             self.store, settings.log.retain_bytes, self.space.log_limit, lambda: self.features.integrity.required_from()
@@ -187,6 +191,10 @@ class Assembly:
         retention.needs.append(self.cluster_service.snapshots.keep_from)
         for slowest in (lambda: self.node.slowest_match, lambda: self.feeds.streams.slowest(retention.discard_before)):
             retention.needs.append(CatchUpRetention(retention, settings.log.catch_up_bytes, slowest).first_index)
+        self._advancing = AdvancingMembers(
+            retention, settings.log.catch_up_bytes // 2, lambda: self.node.matches(), monotonic_seconds
+        )
+        retention.needs.append(self._advancing.first_index)
 
     def _create_node(self) -> Node:
         settings, cluster, readers = self.settings, self.cluster_service, self.readers
@@ -243,7 +251,14 @@ class Assembly:
             atomic_limits=AtomicLimits(limits.atomic_rows, limits.atomic_bytes, limits.atomic_time_ms),
         )
         self.deleted_log = DeletedLogMonitor(self.directory, self.store, self.replica, self._on_fatal)
-        self.index_builds = IndexBuildScheduler(machine, self.reactor, self._on_fatal, disk.plan_index_build)
+        self.index_builds = IndexBuildScheduler(
+            machine,
+            self.reactor,
+            self.fibers,
+            self._on_fatal,
+            disk.plan_index_build,
+            is_disk_full=lambda: self.space.is_tight,
+        )
 
     def _create_query_engine(self) -> None:
         """Creates the chain of evaluators, and the service that passes the drivers' queries to it."""
@@ -367,6 +382,18 @@ class Assembly:
             on_fatal=self._on_fatal,
         )
         context.cluster.is_out_of_space = lambda: self.space.is_short or self.store.is_out_of_space
+        self.space.on_change, self.space.full_quorum = context.cluster.fitness_changed, context.cluster.full_quorum
+        context.cluster.on_disk_status = self.space.measure_soon
+        compacting = partial(in_daemon_thread, self.reactor.callFromThread, "compaction")
+        cache_bytes = self.storage.rocks.block_cache_bytes
+        self._old_files = OldFileRewriter(self.machine, cache_bytes, monotonic_seconds, compacting)
+        self._dropped_space = DroppedSpaceCollector(
+            self.machine,
+            monotonic_seconds,
+            compacting,
+            is_short=lambda: self.space.is_short,
+            reopen_without=None if self.inherited.is_branch else self.features.integrity.reopen_without,
+        )
 
     def _create_monitoring(self, context: ServerContext) -> None:
         readers, in_readers = self.readers, ReaderQueries(self.readers.running, self.fibers)
@@ -411,9 +438,10 @@ class Assembly:
             self.log_time.tick,
             self.storage.checkpoints.tick,
             self.space.tick,
+            self._advancing.tick,
             self.deleted_log.tick,
             self.storage.disk.tick,
-            self.storage.dropped_space.tick,
+            self._dropped_space.tick,
             *self.drivers.tasks,
             lambda: self.queries.traffic.tick(self.clients.query_count, self.machine.catalog.tables),
             self.cluster_service.tick,
@@ -425,7 +453,7 @@ class Assembly:
             self.queries.views.drop_idle,
             self.replica.transactions.tick,
             self.replica.unique_builds.tick,
-            *([] if self.inherited.is_branch else [self._audit.tick]),
+            *([] if self.inherited.is_branch else [self._audit.tick, self._old_files.tick]),
             self.readers.tick,
         )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,7 @@ import msgspec
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.reql.compilation.index_functions import index_function
-from rewinddb.server.data.disk_space import disk_usage, memtable_bytes, reserved_bytes
+from rewinddb.server.data.disk_space import compaction_room_bytes, disk_usage, memtable_bytes, reserved_bytes
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.leftovers import delete_leftovers
 from rewinddb.server.integrity.records import DamageRecord
@@ -37,7 +38,8 @@ RESERVE_MULTIPLE: Final = 2  # target free space, as a multiple of the reserve
 
 def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:
     """Returns the storage engine's settings for a data directory."""
-    return RocksSettings(cache_bytes, memtable_bytes(directory.path), compression=compression, is_main=True)
+    memtable, room = memtable_bytes(directory.path), partial(compaction_room_bytes, directory.path)
+    return RocksSettings(cache_bytes, memtable, compression=compression, is_main=True, room_bytes=room)
 
 
 def open_storage(

@@ -25,6 +25,7 @@ from typing import Any, Final
 from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 from rewinddb.server.host.heap import release_free_memory_regularly
+from rewinddb.server.jobs.activity import report_activity_regularly
 from rewinddb.server.jobs.fork_server import ForkServer
 from rewinddb.server.jobs.messages import Done, Failed, encode_line, from_wire
 from rewinddb.server.jobs.pipe import Handler, run_handler
@@ -176,6 +177,7 @@ def _run_job_on_stdio() -> int:
 
     request = json.loads(sys.stdin.buffer.readline() or b"{}")
     threading.Thread(target=receive, name="commands", daemon=True).start()
+    report_activity_regularly(send)
     _lower_priority(NICENESS_OF.get(request.get("job"), NICENESS))
     if request.get("job") in LOG_SEARCHES:
         gc.set_threshold(100_000)  # they keep many small objects, none of them in cycles

@@ -112,7 +112,8 @@ log:
   segment_bytes: 67_108_864
   # How much log is retained after its rows have been flushed. 0: none.
   retain_bytes: 268_435_456
-  # How much log is retained for lagging members and open change streams. A member that lags further gets a snapshot.
+  # How much log is retained for lagging members and open change streams. A member that lags further gets a snapshot,
+  # unless it is already catching up.
   catch_up_bytes: 1_073_741_824
   # The limit on writes that are waiting to become durable. Beyond it, writes are rejected and can be retried.
   uncommitted_bytes: 268_435_456

@@ -639,7 +639,9 @@ class Node:
     @property
     def slowest_match(self) -> int | None:
         """The last entry that every member has. None unless this member is a leader with followers."""
+        return min(self.matches().values(), default=None)
+
+    def matches(self) -> dict[int, int]:
+        """The last entry that each other member has. Empty unless this member is the leader."""
         core = self.core
-        if not core.is_leader:
-            return None
-        return min((core.tracker.progress[member].match for member in core.others), default=None)
+        return {member: core.tracker.progress[member].match for member in core.others} if core.is_leader else {}

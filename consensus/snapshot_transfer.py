@@ -224,8 +224,15 @@ class SnapshotSender:
         self._end(delivered=False)
 
     def tick(self, now_s: float) -> None:
-        """Abandons the transfer if the receiver has been silent for too long."""
-        if self._current is not None and now_s - self._last_received_s > self._timeout_s:
+        """Abandons the transfer if the receiver has been silent for too long.
+
+        It is also silent while it verifies the whole snapshot, for a time that grows with the data. That ends with its
+        reply, or with its link, whose pings show that it is still there.
+        """
+        transfer = self._current
+        if transfer is not None and self._is_linked and transfer.sent == transfer.source.size:
+            self._last_received_s = now_s
+        elif transfer is not None and now_s - self._last_received_s > self._timeout_s:
             self._end(delivered=False)
 
     def on_reply(self, part: TransferMessage, now_s: float) -> None:
@@ -345,8 +352,8 @@ class SnapshotReceiver:
         self._resume(offer, sink)
 
     def _resume(self, offer: SnapshotOffer, sink: SnapshotSink) -> None:
+        self._write(encode_transfer_message(SnapshotAck(offer.transfer_id, sink.offset)))
         if sink.offset < offer.size:
-            self._write(encode_transfer_message(SnapshotAck(offer.transfer_id, sink.offset)))
             return
         self._sink = None
 

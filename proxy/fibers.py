@@ -30,6 +30,7 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     RewindError,
 )
+from rewinddb.model.scan_pause import SCAN_PAUSE
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.fiber_stack import call_below_event_loop
 from rewinddb.reql.context.responses import (
@@ -358,6 +359,7 @@ class FiberPool:
         """
         assert self.current is not None
         self.current.switch = getcurrent().switch  # only the first switch determines its place on the stack
+        SCAN_PAUSE.set(self.maybe_yield)  # each greenlet has its own context
         while True:
             fiber: Any = self.current
             work, fiber.work = fiber.work, None

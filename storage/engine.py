@@ -13,6 +13,8 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
+from rewinddb.model.scan_pause import LongScan, give_up, with_pause
+
 SCAN_ROWS: Final = 512  # rows per chunk of `scan`: amortizes the seek and still fits in the CPU cache
 
 
@@ -25,6 +27,7 @@ class StoredFile(NamedTuple):
     name: str = ""
     level: int = 0
     tombstones: int = 0
+    keys: int = 0
 
 
 class WriteSet:
@@ -65,7 +68,8 @@ class Reader(Protocol):
         """Returns up to `limit` (keys, values) of [low, high), ascending or in reverse.
 
         The first `skip` bytes of each key are removed. To continue, pass the last full key + b"\\0" as `low`, or in
-        reverse the last full key as `high`. Fewer than `limit` rows means that the range is exhausted.
+        reverse the last full key as `high`. Fewer than `limit` rows means that the range is exhausted. It may yield
+        (`model/scan_pause`).
         """
 
     def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
@@ -108,6 +112,14 @@ class Engine(Reader, Protocol):
         """Bytes and counters for statistics; the keys depend on the engine."""
 
     def close(self) -> None: ...
+
+
+def may_have_keys(reader: Reader, low: bytes, high: bytes) -> bool:
+    """False if [low, high) is empty. Takes bounded time, so it may be True if many keys have been deleted there."""
+    try:
+        return bool(with_pause(give_up, reader.scan_chunk, low, high, 1)[0])
+    except LongScan:
+        return True
 
 
 def scan(reader: Reader, low: bytes, high: bytes, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:

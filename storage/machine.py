@@ -53,7 +53,7 @@ from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
-from rewinddb.storage.engine import Engine, WriteSet
+from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.layout import (
     PREFIX_BYTES,
     count_key,
@@ -427,7 +427,7 @@ class Machine:
         for changes in (self._staged, *(part.changes for part in self._parts)):
             if any(first <= key <= last for key in changes.rows):
                 return False
-        return not self.engine.scan_chunk(first, last + b"\0", 1)[0]
+        return not may_have_keys(self.engine, first, last + b"\0")
 
     def _prefetch(self, effects: list[RawEffect]) -> dict[bytes, bytes | None]:
         """Prefetches the unstaged rows that a large entry replaces. Three times faster if they are absent."""

@@ -1,23 +1,27 @@
 """Lets checks and repairs work with a MANIFEST, the file in which RocksDB lists the files of a database.
 
-They need to find damage in it, and to open only some of the files. rocksdict has no calls for that.
+They need to find damage in it, to open only some of the files, and to remove files. rocksdict has no calls for that.
 
 It has LevelDB's log format: blocks of 32 KiB, with records of a masked CRC-32C, a length, a type and a payload.
 """
 
 from __future__ import annotations
 
+import os
 import struct
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
 import google_crc32c
 
+from rewinddb.storage.engine import StoredFile
+
 CURRENT: Final = "CURRENT"  # the file that names the MANIFEST
 _BLOCK_BYTES: Final = 32 << 10
 _HEADER: Final = struct.Struct("<IHB")
-_WHOLE_RECORD: Final = 1
-_LOG_NUMBER, _NEXT_FILE, _LAST_SEQUENCE, _NEW_FILE = 2, 3, 4, 100  # the tags of a version edit
+_WHOLE_RECORD, _FIRST_PART, _LAST_PART = 1, 2, 4
+_LOG_NUMBER, _NEXT_FILE, _LAST_SEQUENCE, _DELETED_FILE, _NEW_FILE = 2, 3, 4, 6, 100  # the tags of a version edit
 _SEQUENCE: Final = 1 << 55  # above that of any key
 
 
@@ -63,10 +67,27 @@ def wrap_file(file: Path, directory: Path) -> None:
     for bound in (b"\0" + suffix, b"\xff" + suffix):
         edit += _varints(len(bound)) + bound
     edit += _varints(0, _SEQUENCE)
-    header = _HEADER.pack(_checksum(bytes([_WHOLE_RECORD]) + edit), len(edit), _WHOLE_RECORD)
-    (directory / "MANIFEST-000001").write_bytes(header + edit)
+    (directory / "MANIFEST-000001").write_bytes(_record(_WHOLE_RECORD, edit))
     (directory / CURRENT).write_bytes(b"MANIFEST-000001\n")
     (directory / file.name).symlink_to(file.absolute())
+
+
+def remove_files(directory: Path, files: Iterable[StoredFile]) -> None:
+    """Durably removes files from a closed database, which deletes them when it opens. Raises OSError."""
+    with (directory / (directory / CURRENT).read_text(encoding="utf-8").strip()).open("ab") as manifest:
+        for file in files:
+            edit = _varints(_DELETED_FILE, file.level, int(Path(file.name).stem))
+            room = _BLOCK_BYTES - manifest.tell() % _BLOCK_BYTES - _HEADER.size
+            if 0 <= room < len(edit):
+                manifest.write(_record(_FIRST_PART, edit[:room]) + _record(_LAST_PART, edit[room:]))
+            else:
+                manifest.write(bytes(_HEADER.size + room if room < 0 else 0) + _record(_WHOLE_RECORD, edit))
+        manifest.flush()
+        os.fsync(manifest.fileno())
+
+
+def _record(kind: int, payload: bytes) -> bytes:
+    return _HEADER.pack(_checksum(bytes([kind]) + payload), len(payload), kind) + payload
 
 
 def _varints(*numbers: int) -> bytes:

@@ -26,7 +26,7 @@ from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.key_loader import MAX_JOB_KEYS, KeyLoader
 from rewinddb.storage.range_probes import forward_probes, reverse_probes
 from rewinddb.storage.read_threads import ReadThreads, Soon
-from rewinddb.storage.rocks_options import unfiltered_options
+from rewinddb.storage.rocks_options import MAX_SKIPS, unfiltered_options
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 log = logging.getLogger("rewinddb.storage")
@@ -107,6 +107,7 @@ class Prefetcher:
         for low, high in ranges:
             options = ReadOptions()
             options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
+            options.set_max_skippable_internal_keys(MAX_SKIPS)  # the prefetch ends there
             probes = reverse_probes if reverse else forward_probes
             limit -= yield from probes(self._db.iter(options), low, high, limit, self._is_uncached)
             if limit <= 0:

@@ -4,9 +4,9 @@ All workarounds for rocksdict belong here or in `prefetch`. These were found in 
 
 - `Snapshot.items/keys/iter` read live data (only `Snapshot[key]` is fixed), so a view is implemented by an iterator
   created when the view is taken.
-- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound and is never called; reverse scans trim their results,
-  and limit the tombstones that they skip, since those may belong to the table or index before theirs.
-- The upper bound is passed to C++ as a pointer into the Python bytes, which must outlive the iterator.
+- `ReadOptions.set_iterate_lower_bound` sets the *upper* bound and is never called; reverse scans trim their results.
+- The upper bound is passed to C++ as a pointer into the Python bytes, which must outlive the iterator. RocksDB allows
+  the bound to change between seeks, so a view overwrites those bytes (`_MovingBound`).
 - `items()` ends on a read error as if the range had ended, so `status()` is checked at the end of a range.
 - A write stall holds the GIL, so writes set `no_slowdown` and fail instead. A failed batch cannot be reused.
 - `create_checkpoint` holds the GIL while it flushes, so a flush (which releases the GIL) comes first.
@@ -22,16 +22,18 @@ valid/key/value/next; an `items` call 2.4 µs; an iterator with one row and its 
 
 from __future__ import annotations
 
+import ctypes
 import logging
+import sys
 import threading
 import time
 from bisect import bisect_left
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from itertools import islice
+from operator import itemgetter
 from pathlib import Path
-from time import perf_counter
 from typing import Any, Final
 from weakref import WeakSet
 
@@ -49,24 +51,44 @@ from rocksdict import (
     WriteOptions,
 )
 
-from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, RewindError, StorageDamaged
+from rewinddb.model.errors import (
+    Corrupt,
+    DiskFull,
+    FolderInUse,
+    NoSpace,
+    Overloaded,
+    ReqlOpFailedError,
+    RewindError,
+    StorageDamaged,
+)
+from rewinddb.model.scan_pause import SCAN_PAUSE
+from rewinddb.storage.compaction_sizes import (
+    AMPLE_ROOM_BYTES,
+    MAX_FILE_BYTES,
+    ROOM_FACTOR,
+    file_bytes_for,
+    next_compaction_bytes,
+    size_options,
+)
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.damage import ENGINE_FAILED, SUSPICIONS, damaged_file
 from rewinddb.storage.disk_latency import DiskLatency
 from rewinddb.storage.engine import StoredFile, WriteSet, scan
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
+from rewinddb.storage.key_windows import KEY_BYTES, KeyWindows
 from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW, UNUSED_PREFIX
 from rewinddb.storage.manifest import CURRENT, is_complete
-from rewinddb.storage.prefetch import Prefetcher
+from rewinddb.storage.prefetch import VERSION_PROPERTY, Prefetcher
 from rewinddb.storage.rocks_options import (
     DEFAULT_SETTINGS,
     MAX_MANIFEST_BYTES,
+    MAX_SKIPS,
     SLOWDOWN_FILES,
     RocksSettings,
     database_options,
 )
-from rewinddb.storage.tombstone_ranges import Cursor, TombstoneRanges, ViewGaps
+from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -84,14 +106,18 @@ STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its s
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
 SCANNED_PER_LOOKUP: Final = 3  # keys that a scan passes in less than the time of one lookup
 CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
-SLOW_SCAN_S: Final = 150e-6  # a slower scan may have skipped many tombstones
-SLOW_ROW_S: Final = 5e-6  # added to that threshold for each row
-GAP_SKIPS: Final = 100  # tombstones in one step, which cost more than the seek that avoids them
-MAX_REVERSE_SKIPS: Final = 100  # tombstones in one step, after which a reverse scan looks up where it must end
+WINDOW_ROWS: Final = 8  # a reverse scan narrows a window that has this many
+FAR_SKIPS_FACTOR: Final = 32
+WINDOW_S: Final = 0.008  # the most CPU time that a window should take
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 INGEST_PENDING_BYTES: Final = 32 << 30  # of compactions; RocksDB slows down writes at 64 GiB
 BULK_MEMTABLES: Final = 2  # that wait for a flush; RocksDB slows down writes at three
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
+ROOM_CHECKS: Final = 16  # the free space is measured again when 1/N of it has been written,
+MIN_UNCHECKED_BYTES: Final = 128 << 10  # within these bounds
+MAX_UNCHECKED_BYTES: Final = 64 << 20
+_AFTER_ALL_KEYS: Final = b"\xff" * KEY_BYTES
+_FILE_FIELDS: Final = itemgetter("start_key", "end_key", "size", "name", "level", "num_deletions", "num_entries")
 
 DAMAGE_HINT: Final = "`rewinddb status` shows how a server with damaged storage is repaired."
 
@@ -111,7 +137,9 @@ PROPERTIES: Final = {
 
 
 class _TooManySkips(RewindError):
-    """An iterator reached its limit of skipped tombstones."""
+    """An iterator reached its limit of skipped tombstones. `rows` are those that it had read."""
+
+    rows: Sequence[tuple[bytes, bytes]] = ()
 
 
 def convert_error(error: Exception) -> RewindError:
@@ -161,16 +189,21 @@ def _open(
 KeyValue = tuple[bytes, bytes]
 
 
-def _skips_many(cursor: Cursor, key: bytes) -> bool:
-    """Whether a seek exceeds the cursor's limit of skipped tombstones. Raises any other status error."""
-    cursor.seek(key)
-    try:
-        cursor.status()
-    except Exception as error:
-        if isinstance(convert_error(error), _TooManySkips):
-            return True
-        raise
-    return False
+class _MovingBound:
+    """The upper bound that all views of a database share. Each read sets it first, on the one thread that reads."""
+
+    def __init__(self) -> None:
+        self._key = bytes(KEY_BYTES)  # a new object, which nothing else sees
+        address = ctypes.cast(ctypes.c_char_p(self._key), ctypes.c_void_p).value or 0
+        self._bytes = memoryview((ctypes.c_char * KEY_BYTES).from_address(address)).cast("B")
+        self.options = ReadOptions(), ReadOptions()  # of a view's usual iterator, and of its far-reaching one
+        for options, skips in zip(self.options, (MAX_SKIPS, FAR_SKIPS_FACTOR * MAX_SKIPS), strict=True):
+            options.set_iterate_upper_bound(self._key)
+            options.set_max_skippable_internal_keys(skips)
+
+    def set(self, high: bytes) -> None:
+        """Its length is fixed, so an iterator may also return `high`, and keys that only add zero bytes to it."""
+        self._bytes[:] = high.ljust(KEY_BYTES, b"\0") if len(high) <= KEY_BYTES else _AFTER_ALL_KEYS
 
 
 def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
@@ -190,7 +223,7 @@ def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool)
             try:
                 cursor.status()
             except Exception as error:
-                raise convert_error(error) from error
+                raise _walk_error(error, rows) from error
             break
         key = key_of()
         if key < low or key >= high:
@@ -200,6 +233,14 @@ def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool)
             break
         step()
     return rows
+
+
+def _walk_error(error: Exception, rows: list[KeyValue]) -> RewindError:
+    """As a local of `_walk`, the error would form a cycle that keeps the iterator, and so the database, open."""
+    converted = convert_error(error)
+    if isinstance(converted, _TooManySkips):
+        converted.rows = rows
+    return converted
 
 
 def _walk_values(cursor: RdictIter, low: bytes, limit: int) -> tuple[list[bytes], bytes]:
@@ -241,6 +282,7 @@ class RocksReader:
     _get: Callable[[bytes], bytes | None]
 
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, cache: Cache | None = None) -> None:
+        self._tombstones = TombstoneRanges()
         self._adopt(_open(directory, settings, AccessType.read_only(), cache), directory)
         if stale := self._stale_markers():
             get = self._get
@@ -255,6 +297,8 @@ class RocksReader:
     def _adopt(self, db: Rdict, directory: Path) -> None:
         self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
         self._get = db.get
+        self._views: WeakSet[RocksView] = WeakSet()
+        self._bound = _MovingBound()
         self.directory = directory
         self.applied_index = int.from_bytes(self.get(APPLIED_KEY) or b"", "big")
         version = self.get(FORMAT_KEY)
@@ -283,17 +327,42 @@ class RocksReader:
     def scan_chunk(
         self, low: bytes, high: bytes, limit: int, reverse: bool = False, skip: int = 0
     ) -> tuple[list[bytes], list[bytes]]:
-        return _columns(self._rows(low, high, limit, reverse), skip)
+        try:
+            return _columns(self._rows(low, high, limit, reverse), skip)
+        except _TooManySkips:
+            pass
+        with closing(self.view()) as view:
+            return view.scan_chunk(low, high, limit, reverse, skip)
 
     def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
-        if reverse or limit > STEPPED_ROWS or low >= high or limit <= 0:
+        try:
+            return self._values(low, high, limit, reverse)
+        except _TooManySkips:
+            pass
+        with closing(self.view()) as view:
+            return view.scan_values(low, high, limit, reverse)
+
+    def _values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
+        if reverse or limit > STEPPED_ROWS or low >= high or limit <= 0 or self._tombstones.has_gaps(low):
             rows = self._rows(low, high, limit, reverse)
             return [value for _, value in rows], _last_key(rows, limit) if rows else b""
         options = ReadOptions()
         options.set_iterate_upper_bound(high)
+        options.set_max_skippable_internal_keys(MAX_SKIPS)
         return _walk_values(self._db.iter(options), low, limit)
 
     def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
+        """Raises _TooManySkips at a long run of tombstones that is not a known gap."""
+        if not self._tombstones.has_gaps(low):
+            return self._read_range(low, high, limit, reverse)
+        rows: list[KeyValue] = []
+        for start, end in self._tombstones.subranges(low, high, reverse):
+            rows += self._read_range(start, end, limit - len(rows), reverse)
+            if len(rows) >= limit:
+                break
+        return rows
+
+    def _read_range(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
         """Reads a chunk of rows: 4 µs of setup, then 0.5 µs per row (0.7 µs in short chunks).
 
         A short range, such as an index lookup, uses one iterator, which can distinguish the end from an error. A longer
@@ -306,14 +375,9 @@ class RocksReader:
         if self.readahead_bytes:
             options.set_readahead_size(self.readahead_bytes)
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
+        options.set_max_skippable_internal_keys(MAX_SKIPS)
         if reverse:
-            options.set_max_skippable_internal_keys(MAX_REVERSE_SKIPS)
-            try:
-                return self._reverse_rows(options, low, high, limit)
-            except _TooManySkips:
-                options.set_max_skippable_internal_keys(0)
-                first = self._rows(low, high, 1, reverse=False)
-                return _walk(self._db.iter(options), first[0][0], high, limit, reverse=True) if first else []
+            return self._reverse_rows(options, low, high, limit)
         if limit <= STEPPED_ROWS:
             return _walk(self._db.iter(options), low, high, limit, reverse=False)
         rows: list[KeyValue] = list(islice(self._db.items(backwards=False, from_key=low, read_opt=options), limit))
@@ -359,12 +423,25 @@ class RocksReader:
         return next_rows
 
     def files(self) -> list[StoredFile]:
-        return [
-            StoredFile(one["start_key"], one["end_key"], one["size"], one["name"], one["level"], one["num_deletions"])
-            for one in self._db.live_files()
-        ]
+        return [StoredFile(*_FILE_FIELDS(one)) for one in self._db.live_files()]
+
+    def view(self) -> RocksView:
+        near, far = self._bound.options
+        view = RocksView(
+            (self._db.iter(near), self._db.iter(far)),
+            self.applied_index,
+            self._bound,
+            TombstoneRanges(self._tombstones),
+        )
+        self._views.add(view)
+        return view
+
+    def _close_views(self) -> None:
+        for view in list(self._views):
+            view.close()
 
     def close(self) -> None:
+        self._close_views()
         self._get = _closed
         self._db.close()
 
@@ -374,43 +451,96 @@ def _closed(key: bytes) -> bytes | None:
 
 
 class RocksView:
-    """A point-in-time view backed by one iterator, which pins the current memtables and files."""
+    """A point-in-time view backed by two iterators, which pin the current memtables and files.
 
-    def __init__(self, cursor: RdictIter, applied_index: int) -> None:
-        self._cursor: RdictIter | None = cursor
-        self._gaps: ViewGaps | None = None  # until the first miss
+    It also serves the scans of its database that meet many tombstones, because those yield (`model/scan_pause`).
+    """
+
+    def __init__(
+        self, cursors: tuple[RdictIter, RdictIter], applied_index: int, bound: _MovingBound, gaps: TombstoneRanges
+    ) -> None:
+        self._cursors: tuple[RdictIter, RdictIter] | None = cursors
+        self._bound = bound
+        self._gaps = gaps
         self.applied_index = applied_index
 
-    def _open_cursor(self) -> RdictIter:
-        if self._cursor is None:
+    def _cursor_below(self, high: bytes, is_far: bool = False) -> RdictIter:
+        if self._cursors is None:
             raise RuntimeError("the view is closed")
-        return self._cursor
+        self._bound.set(high)
+        return self._cursors[is_far]
 
     def get(self, key: bytes) -> bytes | None:
-        cursor = self._open_cursor()
-        if self._gaps is not None and self._gaps.covers(key, key + b"\0"):
-            return None
+        cursor = self._cursor_below(key + b"\0")
         cursor.seek(key)
-        if cursor.valid() and cursor.key() == key:
-            value: bytes = cursor.value()
-            return value
-        self._record_miss(key)
+        if cursor.valid():
+            return cursor.value() if cursor.key() == key else None
+        try:
+            cursor.status()
+        except Exception as error:
+            raise convert_error(error) from error
         return None
 
     def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
-        if low >= high or (self._gaps is not None and self._gaps.covers(low, high)):
+        if low >= high:
             return []
-        rows = _walk(self._open_cursor(), low, high, limit, reverse)
-        if not rows:
-            self._record_miss(low)
+        if not self._gaps.has_gaps(low):
+            try:
+                return self._walk(low, high, limit, reverse)
+            except _TooManySkips:
+                pass
+        rows: list[KeyValue] = []
+        with self._gaps.sharing(low, high) as add_gap:
+            while len(rows) < limit and (part := next(self._gaps.subranges(low, high, reverse), None)):
+                start, end = part
+                try:
+                    rows += self._walk(start, end, limit - len(rows), reverse)
+                except _TooManySkips as stop:
+                    rows += stop.rows
+                    if stop.rows:
+                        start, end = (start, rows[-1][0]) if reverse else (rows[-1][0] + b"\0", end)
+                    if found := self._cross(start, end, reverse, add_gap):
+                        rows.append(found)
+                        start, end = (found[0], end) if reverse else (start, found[0] + b"\0")
+                low, high = (low, start) if reverse else (end, high)
         return rows
 
-    def _record_miss(self, key: bytes) -> None:
-        self._gaps = self._gaps or ViewGaps()
-        try:
-            self._gaps.record_miss(self._open_cursor(), key)
-        except Exception as error:
-            raise convert_error(error) from error
+    def _walk(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
+        return _walk(self._cursor_below(_AFTER_ALL_KEYS if reverse else high), low, high, limit, reverse)
+
+    def _cross(
+        self, low: bytes, high: bytes, reverse: bool, add_gap: Callable[[bytes, bytes], None]
+    ) -> KeyValue | None:
+        """Returns the first or last row of a range that has many tombstones before it, and records those as a gap.
+
+        An iterator has no lower bound, so even a reverse scan reads each window forward. Small windows cost more per
+        key, but skipping large rows takes long, so the far-reaching iterator is used only while it is quick.
+        """
+        windows, pause = KeyWindows(low, high, reverse), SCAN_PAUSE.get()
+        is_far = False
+        while windows.low < windows.high:
+            start, end = windows.next()
+            began_s = time.thread_time()
+            try:
+                found = _walk(self._cursor_below(end, is_far), start, end, WINDOW_ROWS if reverse else 1, reverse=False)
+            except _TooManySkips:
+                windows.too_wide()
+                is_far = (time.thread_time() - began_s) * (1 if is_far else FAR_SKIPS_FACTOR) < WINDOW_S
+            else:
+                if len(found) == WINDOW_ROWS:
+                    windows.too_wide()
+                elif found:
+                    add_gap(*((found[-1][0] + b"\0", high) if reverse else (low, found[0][0])))
+                    return found[-1]
+                else:
+                    windows.passed(start, end)
+                    add_gap(*((start, high) if reverse else (low, end)))
+                    if windows.low >= windows.high:
+                        break
+            pause()
+            if self._cursors is None:
+                raise ReqlOpFailedError("The rows were replaced or closed during the scan. Run the query again.")
+        return None
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]
@@ -426,14 +556,18 @@ class RocksView:
 
     @property
     def is_open(self) -> bool:
-        return self._cursor is not None
+        return self._cursors is not None
 
     def close(self) -> None:
-        self._cursor = self._gaps = None
+        self._cursors = None
 
 
 class RocksEngine(RocksReader):
-    """A database open for writing. `pause(seconds)` sleeps between the attempts of a stalled write."""
+    """A database open for writing. `pause(seconds)` sleeps between the attempts of a stalled write.
+
+    Attributes:
+        on_growth: Called by a write whenever the writes have taken a noticeable part of the free space.
+    """
 
     def __init__(
         self,
@@ -443,18 +577,24 @@ class RocksEngine(RocksReader):
     ) -> None:
         self._lock = threading.RLock()  # a checkpoint may be taken on another thread, between two writes
         self._closing = threading.Lock()  # rocksdict refuses to close while another thread flushes
-        self._views: WeakSet[RocksView] = WeakSet()
         self._compacting = threading.Lock()
         self.latency = DiskLatency(self._cached_block_bytes)
         self._timed = timed = self.latency.timed
+        self._uncached_values = partial(timed, super()._values)
         self._caches = EngineCaches(
-            settings, partial(timed, super().get), partial(timed, super().get_many), self._scan_values
+            settings, partial(timed, super().get), partial(timed, super().get_many), self._uncached_values
         )
         self.shrink_caches = self._caches.shrink
         self._tombstones = TombstoneRanges()
         self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read
         self._pause = pause
         self._compacts = settings.compacts
+        self.room_bytes = settings.room_bytes or (lambda: sys.maxsize)
+        self.on_growth: Callable[[], object] = lambda: None
+        self._has_room = settings.room_bytes is None  # for the next compaction
+        self._file_bytes, self._max_memtable_bytes = MAX_FILE_BYTES, settings.write_buffer_bytes
+        self._unchecked_bytes = 0  # that may be written before `fit_compactions` is due
+        self._next_compaction = (-1, 0)  # the version of the set of files, and its `next_compaction_bytes`
         self._is_open = True
         directory.mkdir(parents=True, exist_ok=True)
         db = _open(directory, settings, cache=self._caches.blocks)
@@ -465,6 +605,7 @@ class RocksEngine(RocksReader):
         lower_priority()
         self.prefetcher = Prefetcher(db, directory, self._caches, self._tombstones, self.latency)
         self._adopt(db, directory)
+        self.fit_compactions()
         first = WriteSet()
         first.rows = dict.fromkeys(self._stale_markers())
         if self.get(FORMAT_KEY) is None:
@@ -478,16 +619,16 @@ class RocksEngine(RocksReader):
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return self._caches.rows.get_many(keys)
 
-    def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
+    def _values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
         if 0 < limit <= STEPPED_ROWS and not reverse and is_lookup(low, high):
             return self._caches.lookups.values(low, high, limit)
-        return self._scan_values(low, high, limit, reverse)
+        return self._uncached_values(low, high, limit, reverse)
 
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         """Scans as far as the stored keys are about as dense as these, and looks up the rest."""
         options, high = ReadOptions(), keys[-1] + b"\0"
         options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
-        options.set_max_skippable_internal_keys(GAP_SKIPS)
+        options.set_max_skippable_internal_keys(MAX_SKIPS)
         scanned = list(islice(self._db.keys(from_key=keys[0], read_opt=options), SCANNED_PER_LOOKUP * len(keys)))
         found, low = set(keys).intersection(scanned), scanned[-1] + b"\0" if scanned else keys[0]
         with suppress(_TooManySkips):  # any other error that has ended the scan is raised here
@@ -502,48 +643,13 @@ class RocksEngine(RocksReader):
         """Whether a forward `scan_values` would be answered by the cache of index lookups."""
         return limit <= STEPPED_ROWS and is_lookup(low, high) and self._caches.lookups.has(low)
 
-    def _scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
-        if reverse or limit > STEPPED_ROWS or limit <= 0 or self._tombstones.has_gaps(low):
-            rows = self._rows(low, high, limit, reverse)
-            return [value for _, value in rows], _last_key(rows, limit) if rows else b""
-        began_s = perf_counter()
-        found = self._timed(super().scan_values, low, high, limit)
-        took_s = perf_counter() - began_s
-        if took_s > SLOW_SCAN_S and self._tombstones.should_search(took_s):
-            self._find_gaps(low, high, limit, reverse=False)
-        return found
-
-    def _rows(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
-        rows: list[KeyValue] = []
-        for start, end in (
-            self._tombstones.subranges(low, high, reverse) if self._tombstones.has_gaps(low) else ((low, high),)
-        ):
-            began_s = perf_counter()
-            found = self._timed(super()._rows, start, end, limit - len(rows), reverse)
-            took_s = perf_counter() - began_s
-            if took_s > SLOW_SCAN_S + len(found) * SLOW_ROW_S and self._tombstones.should_search(took_s):
-                self._find_gaps(start, end, limit, reverse)
-            rows = rows + found if rows else found
-            if len(rows) >= limit:
-                break
-        return rows
-
-    def _find_gaps(self, low: bytes, high: bytes, limit: int, reverse: bool) -> None:
-        """Repeats a slow scan, for at most `limit` rows, to find ranges of tombstones."""
-        options = ReadOptions()
-        options.set_iterate_upper_bound(high)  # `high` must outlive the iterator; this frame keeps it alive
-        if reverse:  # a step below the first key would pass the tombstones of the table or index before
-            first = self._rows(low, high, 1, reverse=False)
-            if not first:
-                return
-            low = first[0][0]
+    def scan_chunk(
+        self, low: bytes, high: bytes, limit: int, reverse: bool = False, skip: int = 0
+    ) -> tuple[list[bytes], list[bytes]]:
         try:
-            cursor = self._db.iter(options)
-            options.set_max_skippable_internal_keys(GAP_SKIPS)
-            skips_many = partial(_skips_many, self._db.iter(options))
-            self._tombstones.find(cursor, skips_many, low, high, min(limit, STEPPED_ROWS), reverse)
-        except Exception as error:  # rocksdict raises plain Exception
-            raise convert_error(error) from error
+            return _columns(self._timed(self._rows, low, high, limit, reverse), skip)
+        except _TooManySkips:
+            return super().scan_chunk(low, high, limit, reverse, skip)
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
         for pause_s in PAUSES_S:
@@ -564,6 +670,13 @@ class RocksEngine(RocksReader):
             else:
                 batch[key] = value  # 1.4 µs, where `put` takes 1.9
         batch[APPLIED_KEY] = applied_index.to_bytes(APPLIED_BYTES, "big")
+        self._unchecked_bytes -= batch.size_in_bytes()
+        if self._unchecked_bytes < 0:
+            self.fit_compactions()
+            self.on_growth()
+            if self._is_compaction_short_of_room():
+                self._unchecked_bytes = 0
+                raise Overloaded("the storage engine needs the free disk space for a compaction")
         with self._lock:
             try:
                 self._db.write(batch)
@@ -573,14 +686,11 @@ class RocksEngine(RocksReader):
         if changes.ranges:
             self._forget()
         self._caches.written(changes.rows)
-        if self._tombstones:
-            self._tombstones.written(changes.rows)
+        self._tombstones.written(changes.rows)
 
     def view(self) -> RocksView:
         with self._lock:
-            view = RocksView(self._db.iter(), self.applied_index)
-        self._views.add(view)
-        return view
+            return super().view()
 
     @property
     def has_views(self) -> bool:
@@ -655,7 +765,7 @@ class RocksEngine(RocksReader):
         pending_bytes = self._db.property_int_value(PROPERTIES["compaction_pending_bytes"]) or 0
         if self._level0_files() < INGEST_FILES and pending_bytes < INGEST_PENDING_BYTES:
             return
-        if self._db.property_int_value(PROPERTIES["background_errors"]):
+        if not self._has_room or self._db.property_int_value(PROPERTIES["background_errors"]):
             raise NoSpace("the storage engine cannot compact its files", "Check the disk, and free space on it.")
         COMPACTIONS.resume()
         raise Overloaded("the storage engine is behind with its compactions")
@@ -683,7 +793,7 @@ class RocksEngine(RocksReader):
             with self._closing:
                 if not self._is_open:  # as when a snapshot replaces it
                     raise Overloaded("the storage engine was closed before its checkpoint was taken")
-                if self._level0_files() + 1 >= SLOWDOWN_FILES:
+                if self._has_room and self._level0_files() + 1 >= SLOWDOWN_FILES:
                     # or it would block holding the GIL
                     raise Overloaded("the storage engine is behind with its compactions")
                 self._create_checkpoint(directory)
@@ -711,10 +821,16 @@ class RocksEngine(RocksReader):
 
     def _set_options(self) -> None:
         """RocksDB also writes all its options to a new file."""
-        self._db.set_options({"disable_auto_compactions": str(not self._compacts).lower()})
+        is_disabled = str(not (self._compacts and self._has_room)).lower()
+        sizes = size_options(self._file_bytes, self._max_memtable_bytes)
+        self._db.set_options({"disable_auto_compactions": is_disabled, **sizes})
 
     def block_checkpoints(self) -> AbstractContextManager[object]:
         return self._lock
+
+    @property
+    def is_open(self) -> bool:
+        return self._is_open
 
     @property
     def allows_compactions(self) -> bool:
@@ -724,6 +840,46 @@ class RocksEngine(RocksReader):
         if is_allowed == self._compacts:
             return
         self._compacts = is_allowed
+        self._apply_options()
+
+    def fit_compactions(self) -> None:
+        """Sizes compactions for the free space, and pauses them while the next one may not fit.
+
+        Writes call it. Call it every second as well, since other files change the free space too.
+        """
+        room = self.room_bytes()
+        self._unchecked_bytes = max(MIN_UNCHECKED_BYTES, min(room // ROOM_CHECKS, MAX_UNCHECKED_BYTES))
+        if (file_bytes := file_bytes_for(room, self._file_bytes)) != self._file_bytes:
+            self._file_bytes = file_bytes
+            self._apply_options()  # first, because that may move the base level
+        has_room = room >= AMPLE_ROOM_BYTES or room > ROOM_FACTOR * self._next_compaction_bytes()
+        if has_room != self._has_room:
+            self._has_room = has_room
+            self._apply_options()
+
+    def _is_compaction_short_of_room(self) -> bool:
+        """Whether further writes could push a running compaction, which cannot be stopped, into the reserve."""
+        if self._has_room or self._compacting.locked() or not self.sizes()["running_compactions"]:
+            return False
+        return self.room_bytes() < self._next_compaction_bytes()
+
+    def _next_compaction_bytes(self) -> int:
+        version = self._db.property_int_value(VERSION_PROPERTY)
+        if version != self._next_compaction[0]:
+            self._next_compaction = version, next_compaction_bytes(self.files(), self.base_level)
+        return self._next_compaction[1] + self.memtable_bytes  # a flush may come first
+
+    @property
+    def base_level(self) -> int:
+        """The level into which level 0 is merged."""
+        return int(self._db.property_int_value("rocksdb.base-level"))
+
+    @property
+    def memtable_bytes(self) -> int:
+        """What the next flushes will write."""
+        return int(self._db.property_int_value(PROPERTIES["memtable_bytes"]))
+
+    def _apply_options(self) -> None:
         try:
             self._set_options()
         except Exception as error:  # the option applies even if its file cannot be written
@@ -746,8 +902,7 @@ class RocksEngine(RocksReader):
             if self._is_open:
                 self._is_open = False
                 self._forget()
-                for view in list(self._views):
-                    view.close()
+                self._close_views()
                 self.prefetcher.close()
                 is_compacting = self._compacting.locked()
                 if is_compacting:

@@ -6,6 +6,7 @@ Except for FORMAT_VERSION, these settings affect performance only, never the eng
 from __future__ import annotations
 
 import resource
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,6 +22,7 @@ BLOCK_BYTES: Final = 16 << 10  # as fast as 4 KB for cached gets, and 60 % of th
 PARTITION_BYTES: Final = 16 << 10  # of a filter or block index; a file pins 100 bytes in memory for each
 SHARD_BYTES: Final = 8 << 20  # of the block cache; see `new_block_cache`
 ROCKSDB_SHARD_BYTES: Final = 512 << 10
+MAX_SKIPS: Final = 128  # tombstones and old versions that an iterator passes in one step; see `key_windows`
 SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and flushes wait
 MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `RocksEngine.renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
@@ -46,6 +48,7 @@ class RocksSettings:
     compression: str = "lz4"  # or zstd, used for the bottommost level, which holds nearly all data
     compacts: bool = True  # False for a copy that is soon replaced by a newer one
     is_main: bool = False  # the server's main engine, which may keep more files open
+    room_bytes: Callable[[], int] | None = None  # the disk space that compactions may use now; None for any
 
     @property
     def recent_bytes(self) -> int:
@@ -144,7 +147,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_memtable_whole_key_filtering(True)
     options.set_max_background_jobs(settings.background_jobs)
-    options.set_disable_auto_compactions(not settings.compacts)
+    options.set_disable_auto_compactions(not settings.compacts or settings.room_bytes is not None)
     options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_FILES)
     options.set_level_zero_stop_writes_trigger(50)
     options.set_max_open_files(max_engine_files(settings.is_main))

@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -125,6 +126,7 @@ class Store(ABC):
         high = OMITTED if high is None else min(high, OMITTED)
         if sindex.has_long_keys:
             found = list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
+            self._complete_index(index_id)  # it may have been dropped between two chunks
             return [key for key, _ in found], [primary_key for _, primary_key in found]
         return self._chunk(sindex.prefix, low, high, limit, reverse)
 
@@ -144,7 +146,8 @@ class Store(ABC):
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], int, bytes]:
         """Reads up to `limit` index entries. Returns (rows, entry count, last index key if there may be more)."""
-        sindex = self._complete_index(index_id)
+        sindex, reader = self._complete_index(index_id), self._reader
+        applied_index = reader.applied_index
         if sindex.has_long_keys:
             index_keys, keys = self.scan_index_chunk(index_id, low, high, limit, reverse)
             last = index_keys[-1] if 0 < len(keys) == limit else b""
@@ -152,6 +155,9 @@ class Store(ABC):
             prefix = sindex.prefix
             keys, last = self._reader.scan_values(prefix + low, prefix + high, limit, reverse)
             last = last[PREFIX_BYTES:]
+        if reader.applied_index != applied_index or reader is not self._reader:  # it yielded, and rows have changed
+            with closing(self.view()) as view:
+                return view.scan_index_rows(index_id, table_id, low, high, limit, reverse)
         prefix = self._prefixes[table_id]
         rows = self._reader.get_many([prefix + key for key in keys])
         return [row for row in rows if row is not None], len(keys), last

@@ -37,8 +37,9 @@ from rewinddb.model.index_function import (
     component_terms,
     omitted_primary_key,
 )
+from rewinddb.model.scan_pause import LongScan
 from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
-from rewinddb.storage.engine import Engine, WriteSet
+from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries, primary_key_in
 
@@ -355,6 +356,8 @@ class SindexBuilder:
                     set_function(sindex)
             try:
                 self._slice(sindexes, until, max(budget_s, SLICE_S))
+            except LongScan:
+                raise
             except Overloaded:
                 return True
             for sindex in sindexes:
@@ -395,10 +398,14 @@ class SindexBuilder:
         changes = WriteSet()
         for sindex in sindexes:
             # A needless range tombstone would empty the caches, and make the next read sort all earlier ones.
-            if not sindex.is_swept and self._engine.scan_chunk(*sindex.built_range, 1)[0]:
+            if not sindex.is_swept and may_have_keys(self._engine, *sindex.built_range):
                 changes.delete_range(*sindex.built_range)
         low, high, limit = _chunk_of(sindexes[0], until)
-        keys, values = self._engine.scan_chunk(low, high, limit, skip=PREFIX_BYTES)
+        try:
+            keys, values = self._engine.scan_chunk(low, high, limit, skip=PREFIX_BYTES)
+        except LongScan:  # the next chunk must have fewer gaps than the engine remembers
+            sindexes[0].chunk_rows = min(limit, CLOCK_CHECK_ROWS)
+            raise
         began_s = self._clock()
         decode = joint_decoder(sindexes)
         done, used = 0, 0.0  # `used` is the share of the time or of the write, whichever is larger

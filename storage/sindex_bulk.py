@@ -17,7 +17,7 @@ from typing import Final, cast
 from msgspec import Struct
 
 from rewinddb.model.errors import Overloaded
-from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.engine import WriteSet, may_have_keys
 from rewinddb.storage.layout import omitted_key, prefix_end
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -102,7 +102,7 @@ class BulkIndexBuild:
         """Deletes what an earlier build left. A needless tombstone would keep the files out of the lowest level."""
         changes = WriteSet()
         for sindex in self._unswept[-STEP_INDEXES:]:
-            if self._engine.scan_chunk(sindex.prefix, prefix_end(sindex.prefix), 1)[0]:
+            if may_have_keys(self._engine, sindex.prefix, prefix_end(sindex.prefix)):
                 changes.delete_range(sindex.prefix, prefix_end(sindex.prefix))
         if changes.ranges:
             self._engine.write(changes, self._engine.applied_index)

@@ -15,6 +15,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.scan_pause import LongScan, give_up, with_pause
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage.engine import Reader, StoredFile
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
@@ -28,6 +29,7 @@ CHUNK_ROWS: Final = 32
 COMPRESSED_BYTES: Final = 16 << 10  # of a sample, to estimate its compression ratio
 CALL_BUDGET_BYTES: Final = 8 << 20  # one call samples about this much; the next one continues
 ROW_COST_BYTES: Final = 256  # budget charged per row, in addition to its size
+MAX_ESTIMATED_RANGES: Final = 32
 MANY_TABLES: Final = 200  # an estimate visits all tables, so from this many on it is reused
 MAX_AGE_S: Final = 5.0  # for this long
 
@@ -91,6 +93,9 @@ class TableSizes:
             if budget <= 0:
                 return
             parts = [part for part in _sample(reader, prefix, rows[prefix]) if part]
+            if not parts and rows[prefix]:  # hidden behind deleted rows; it counts as one with rows of the usual size
+                budget -= PROBE_BYTES
+                continue
             budget -= PROBE_BYTES + sum(len(entry) + ROW_COST_BYTES for part in parts for entry in part)
             self._serial += 1
             samples[prefix] = _Sample(sum(map(_mean_stored_bytes, parts)) / max(len(parts), 1), files, self._serial)
@@ -133,7 +138,7 @@ def _sample(reader: Reader, prefix: bytes, rows: int) -> Iterator[list[bytes]]:
     if rows <= FULL_READ_ROWS:
         yield _read(reader, prefix, high, FULL_READ_ROWS, FULL_READ_BYTES)
         return
-    ends = [key for reverse in (False, True) for key in reader.scan_chunk(prefix, high, 1, reverse)[0]]
+    ends = [key for reverse in (False, True) for key in _quick_chunk(reader, prefix, high, 1, reverse)[0]]
     if ends:
         width = max(map(len, ends))
         first, last = (int.from_bytes(key.ljust(width, b"\0"), "big") for key in ends)
@@ -142,18 +147,37 @@ def _sample(reader: Reader, prefix: bytes, rows: int) -> Iterator[list[bytes]]:
             yield _read(reader, low, high, PROBE_ROWS, PROBE_BYTES)
 
 
+def estimate_live_bytes(reader: Reader, rows: dict[bytes, int]) -> float:
+    """The compressed size of some ranges, given their numbers of keys. Infinite if that cannot be found quickly."""
+    rows = {prefix: number for prefix, number in rows.items() if number}
+    if len(rows) > MAX_ESTIMATED_RANGES:
+        return inf
+    samples = ((number, list(filter(None, _sample(reader, prefix, number)))) for prefix, number in rows.items())
+    return sum(number * max(map(_mean_stored_bytes, parts), default=inf) for number, parts in samples)
+
+
 def _read(reader: Reader, low: bytes, high: bytes, max_rows: int, max_bytes: int) -> list[bytes]:
     """Keys with their values. The chunks start small, since a single row may be large."""
     entries: list[bytes] = []
     size, limit = 0, 1
     while len(entries) < max_rows and size < max_bytes:
-        keys, values = reader.scan_chunk(low, high, limit)
+        keys, values = _quick_chunk(reader, low, high, limit)
         entries += [key + value for key, value in zip(keys, values, strict=True)]
         size += sum(map(len, values))
         if len(keys) < limit:
             break
         low, limit = keys[-1] + b"\0", min(2 * limit, CHUNK_ROWS)
     return entries
+
+
+def _quick_chunk(
+    reader: Reader, low: bytes, high: bytes, limit: int, reverse: bool = False
+) -> tuple[list[bytes], list[bytes]]:
+    """Returns nothing where many rows have been deleted."""
+    try:
+        return with_pause(give_up, reader.scan_chunk, low, high, limit, reverse)
+    except LongScan:
+        return [], []
 
 
 def _mean_stored_bytes(entries: list[bytes]) -> float:

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.model.formatting import format_size
+from rewinddb.storage.compaction_sizes import Ranges, files_within
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import UNUSED_PREFIX
 from rewinddb.storage.rocks import RocksEngine
@@ -29,9 +30,6 @@ MANIFEST_POINTER: Final = "CURRENT"  # the file that names the manifest
 COMPACTION_WAIT_S: Final = 60.0
 DELETION_S: Final = 2.0  # a compaction's inputs are deleted in the background
 POLL_S: Final = 0.1
-
-Ranges = Sequence[tuple[bytes, bytes]]
-"""Key ranges, each [low, high)."""
 
 SpareBytes = Callable[[Path], int]
 """Returns the space that a rewrite may use on the disk of a directory."""
@@ -138,11 +136,8 @@ class WipingEngine(RocksEngine):
             changes.delete_range(low, high)
         self.write(changes, self.applied_index)
         self.flush()
-        copied = [
-            file
-            for file in _inputs(self.files(), ranges)
-            if not any(low <= file.first_key and file.last_key < high for low, high in ranges)
-        ]
+        inputs = _inputs(self.files(), ranges)
+        copied = inputs.difference(files_within(inputs, ranges))
         _require_room(self, sum(file.size_bytes for file in copied), self._spare)
         _rewrite(self, ranges)
 

@@ -21,13 +21,11 @@ import os
 import random
 import tempfile
 from collections import defaultdict
-from itertools import count
 
 import pytest
 from hypothesis import HealthCheck, Phase, settings
 
 from rewinddb.operating_system.os_calls import sync_file
-from rewinddb.storage import rocks, tombstone_ranges
 from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
@@ -66,15 +64,6 @@ def pytest_configure(config):
         directory = tempfile.TemporaryDirectory(prefix="rewinddb-tests-", dir=MEMORY_DISK)
         config.option.basetemp = directory.name
         config.add_cleanup(directory.cleanup)
-
-
-@pytest.fixture(scope="session", autouse=True)
-def _simulated_scan_times():
-    """The engine searches for tombstones after a slow scan. Here, a scan is slow only if its test makes it so."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(rocks, "perf_counter", count(0.0, 1e-6).__next__)
-        patch.setattr(tombstone_ranges, "thread_time", count(0.0, 1e-9).__next__)
-        yield
 
 
 @pytest.fixture(scope="session", autouse=True)

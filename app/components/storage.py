@@ -7,7 +7,7 @@ import secrets
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from rewinddb.app.storage_files import close_storage, open_storage, rocks_settings
 from rewinddb.app.storage_startup import check_files
@@ -16,13 +16,10 @@ from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_mana
 from rewinddb.conf.settings import Settings
 from rewinddb.model.effect import encode
 from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
-from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.cluster.service import open_log
 from rewinddb.server.data.disk_reads import DiskReads
-from rewinddb.server.data.dropped_space import DroppedSpaceCollector
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
-from rewinddb.server.host.work_threads import in_daemon_thread
 from rewinddb.server.integrity.service import suspect_log
 from rewinddb.server.monitoring.audit_log import AuditLog
 from rewinddb.storage.machine import Machine, MachineListeners
@@ -38,7 +35,6 @@ class Storage:
         settings: Settings,
         directory: DataDirectory,
         *,
-        reactor: Any,
         loop: asyncio.AbstractEventLoop,
         cache_bytes: int,
         listeners: MachineListeners,
@@ -75,8 +71,6 @@ class Storage:
         self.entries_to_replay = store.last_index() - self.machine.applied_index
 
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
-        in_thread = partial(in_daemon_thread, reactor.callFromThread, "compaction")
-        self.dropped_space = DroppedSpaceCollector(self.machine, monotonic_seconds, in_thread)
         self.log_time = LogTime(directory.path / CLOCK_FILE, store)
         self.checkpoints = create_checkpoint_manager(
             settings.checkpoints,

@@ -267,8 +267,10 @@ class BackupService:
 
     def is_recoverable(self, name: str, time_ms: int) -> bool:
         """Whether the leader's history has a table or database at a time, or may have it."""
-        vaults = VAULTS.all(self.documents.catalog()).values()
-        is_unknown = any(self.inventory.listing(vault) is None for vault in vaults)
+        catalog = self.documents.catalog()
+        if any(name in (kept.name, kept.database_name) for kept in catalog.kept.values()):
+            return True
+        is_unknown = any(self.inventory.listing(vault) is None for vault in VAULTS.all(catalog).values())
         return is_unknown or self._log_store.first_index() == 1 or self._local_recovery_window().covers(name, time_ms)
 
     def replication_gaps(self, since_ms: int) -> list[GapReport]:

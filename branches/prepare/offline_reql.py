@@ -9,6 +9,7 @@ import os
 import random
 import time
 from collections.abc import Callable
+from time import thread_time
 from typing import Any, Final
 from uuid import uuid4
 
@@ -97,6 +98,7 @@ class OfflineWorld:
     durability = "soft"
     now_s = staticmethod(wall_seconds)
     seconds = staticmethod(monotonic_seconds)
+    cpu_seconds = staticmethod(thread_time)
 
     def __init__(self, machine: Machine) -> None:
         self._machine = machine

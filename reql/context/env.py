@@ -335,6 +335,9 @@ class World(Protocol):
     def seconds(self) -> MonotonicSeconds:
         """Reads a monotonic clock for durations, at a tenth of the cost of `now_s`."""
 
+    def cpu_seconds(self) -> float:
+        """Returns the CPU time of this thread."""
+
     def random(self) -> Any:
         """A source of random numbers, like random.Random."""
 

@@ -12,6 +12,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.model.scan_pause import give_up, with_pause
 from rewinddb.reql.context.deferred_reads import read_after
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import NoFiber
@@ -105,7 +106,7 @@ def _run(
         for table in tables:
             traffic = table.run(env).source.traffic
             counts.append((traffic, traffic.read))
-        value = root.run(env)
+        value = with_pause(give_up, root.run, env)
         if value.__class__ is not SingleSelection and value.__class__ not in DATUM_TYPES:
             raise NeedsFiber  # a stream needs a cursor
         found: bytes = value.text() if value.__class__ is SingleSelection else d.dumps(value)

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from itertools import compress
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.key_splits import Range
+from rewinddb.model.scan_pause import SCAN_PAUSE, with_pause
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.profile import TimedData
@@ -64,7 +67,8 @@ class IndexState:
         if self._is_cold or self._work >= CHUNK_ENTRIES:
             self._yield()
             self._source.prefetch(self._env, index.index_id, keys, limit, reverse)
-        found: tuple[list[bytes], list[bytes]] = self._scan(index.index_id, *keys, limit, reverse)
+        pause = partial(self._pin_and_pause, SCAN_PAUSE.get())
+        found: tuple[list[bytes], list[bytes]] = with_pause(pause, self._scan, index.index_id, *keys, limit, reverse)
         self._work += ENTRIES_PER_SEEK + len(found[0])
         return found
 
@@ -101,6 +105,10 @@ class IndexState:
         keys = self.candidates(plan, budget)
         self.is_used = len(keys) < budget
         return keys if self.is_used else None
+
+    def _pin_and_pause(self, pause: Callable[[], object]) -> None:
+        self.pin()
+        pause()
 
     def _yield(self) -> None:
         self.pin()

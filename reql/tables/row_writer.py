@@ -13,6 +13,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.constraints import UNIQUE
+from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.errors import (
     ReqlError,
@@ -261,6 +262,7 @@ class RowWriter:
         self.require_permission()
         self._batch, self._pending = batch, batch.rows
         self._fibers, env.fibers = env.fibers, ATOMIC
+        self._budget = CpuBudget(MAX_BATCH_S, env.world.cpu_seconds)
         return batch
 
     def _dropped_error(self) -> ReqlError:
@@ -389,7 +391,7 @@ class RowWriter:
         return batch is not None and (
             len(batch.effects) >= MAX_BATCH_ROWS
             or batch.size >= MAX_BATCH_BYTES
-            or (self._runs_functions and self._fibers.run_s() >= MAX_BATCH_S)
+            or (self._runs_functions and self._budget.is_spent(self._fibers.run_s()))
         )
 
     def flush(self, is_last: bool = False) -> None:

@@ -139,6 +139,7 @@ class Cluster:
 
     Attributes:
         is_out_of_space: Returns whether writes are refused or waiting for lack of space.
+        on_disk_status: Called when another member reports a full disk.
     """
 
     def __init__(
@@ -171,6 +172,7 @@ class Cluster:
         self.is_stopping = False
         self.storage_status = storage_status
         self.is_out_of_space: Callable[[], bool] = lambda: False
+        self.on_disk_status: Callable[[], object] = lambda: None
         self.stalls = LoopLag(timers)
         self._longest_sync_ms = longest_sync_ms
         self._slow_seconds = slow_seconds
@@ -265,6 +267,14 @@ class Cluster:
         others = {one for one in self._node.core.others if (status := self.status_of(one)) and not status.is_stopping}
         return self._is_quorum(others if self.is_stopping else {self.member_id, *others})
 
+    def full_quorum(self) -> list[str]:
+        """The names of the other members with a full disk, if the responsive ones are a quorum only with them."""
+        statuses = {one: status for one in self._node.core.others if (status := self.status_of(one))}
+        full = {one for one, status in statuses.items() if status.is_disk_full and one in self._documents}
+        responsive = {self.member_id, *statuses}
+        is_needed = full and self._is_quorum(responsive) and not self._is_quorum(responsive - full)
+        return sorted(self._documents[one].name for one in full) if is_needed else []
+
     def _is_quorum(self, members: set[int]) -> bool:
         halves = (self.conf.voters, self.conf.voters_outgoing)
         return all(2 * len(members.intersection(voters)) > len(voters) for voters in halves if voters)
@@ -336,6 +346,7 @@ class Cluster:
             self.is_stopping,
             self.storage_status(),
             self._slow_seconds(),
+            is_disk_full=self.is_out_of_space(),
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -455,7 +466,10 @@ class Cluster:
     def on_message(self, member: int, payload: bytes) -> None:
         """Handles a message that does not belong to Raft. Raises msgspec.DecodeError if it is malformed."""
         if payload.startswith(STATUS):
-            self._update_address(member, self._member_statuses.on_status(member, payload).address)
+            status = self._member_statuses.on_status(member, payload)
+            self._update_address(member, status.address)
+            if status.is_disk_full:
+                self.on_disk_status()
         elif payload.startswith(REMOVAL_NOTICE):
             self._on_removed(REMOVED_ERROR)
         elif not payload.startswith(CONTROL_PREFIX):

@@ -46,6 +46,8 @@ class MemberStatus(msgspec.Struct, array_like=True):
     """None from a version that does not check its storage."""
     slow_seconds: int | None = None
     """The seconds of the last minute with a long stall or fsync. None from a version that does not count them."""
+    is_disk_full: bool = False
+    """It would refuse writes as the leader. As a follower it uses its reserve for them."""
 
     @property
     def is_damaged(self) -> bool:

@@ -146,7 +146,7 @@ class SnapshotManager:
         self._creating_at: int | None = None
         self._conf_changes = 0
         self._receiving: dict[IncomingSnapshot, bytes] = {}  # with their transfer IDs
-        self._verifying: set[bytes] = set()
+        self._verifying: dict[bytes, Done] = {}  # by transfer ID, with the callback of its latest attempt
         self._verified: dict[bytes, tuple[int, Path]] = {}  # (log index, directory) by transfer ID
         self._checks = checks
         self._required_bytes, self.refused_s = 0, 0.0
@@ -319,9 +319,7 @@ class SnapshotManager:
     def create_sink(self, snapshot: Snapshot, size: int) -> SnapshotSink:
         """Returns a sink for an incoming snapshot. Raises RewindError or OSError."""
         ship = transfer_id_of(snapshot)
-        if ship in self._verifying:
-            raise RewindError("This snapshot has been received and is being verified.")
-        if ship in self._verified:
+        if ship in self._verifying or ship in self._verified:
             return SnapshotSink(self, ship, None, size)
         self._discard_interrupted(ship)
         incoming = IncomingSnapshot(self._directory / f"in-{ship.hex()}", snapshot, size)
@@ -347,16 +345,15 @@ class SnapshotManager:
     def check(self, ship: bytes, incoming: IncomingSnapshot, done: Done) -> None:
         """Verifies a fully received snapshot, then calls `done` with None or the error."""
         verified = self._data_directory.new_rows(incoming.snapshot.index)
-        self._verifying.add(ship)
+        self._verifying[ship] = done
         del self._receiving[incoming]
 
         def sealed(_: None) -> None:
-            self._verifying.discard(ship)
             self._verified[ship] = incoming.snapshot.index, verified
-            done(None)
+            self._verifying.pop(ship)(None)
 
         def failed(failure: Failure) -> None:
-            self._verifying.discard(ship)
+            done = self._verifying.pop(ship)
             log.warning("a received snapshot is unusable: %s", failure.value)
             if verified.exists():
                 self._discard(verified)
@@ -365,6 +362,13 @@ class SnapshotManager:
         received = self._in_thread(lambda: incoming.seal(verified))
         received.addCallback(lambda _: self._checks().check_snapshot(verified, incoming.snapshot.index))
         received.addCallbacks(sealed, failed)
+
+    def await_check(self, ship: bytes, done: Done) -> None:
+        """For an attempt that found the snapshot complete. It replaces the one whose link broke during the check."""
+        if ship in self._verifying:
+            self._verifying[ship] = done
+        else:
+            done(None)
 
     # -- installing
 
@@ -464,7 +468,7 @@ class SnapshotSink:
     def finish(self, done: Done) -> None:
         """Verifies the complete snapshot, then calls `done`."""
         if self._incoming is None:
-            done(None)
+            self._snapshots.await_check(self._ship, done)
         else:
             self._snapshots.check(self._ship, self._incoming, done)
 

@@ -18,11 +18,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from twisted.internet.task import deferLater
 
-from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, Kind
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.effect_types import RawEffect, SystemEffect
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
 from rewinddb.server.data.leadership import not_leader_error
@@ -30,6 +31,18 @@ from rewinddb.server.data.ports import FiberWaiter, ReplicatedLog
 
 DRAIN_POLL_S: Final = 0.01
 GROWING_EFFECTS: Final = (PUT_ROW, PUT_ROWS, Kind.CREATE_INDEX)
+
+
+class Shortage(Enum):
+    """How little disk space is left. The value says what remains possible."""
+
+    REFUSES_GROWTH = "rows can be read and deleted, but not written"
+    REFUSES_ROWS = "tables can be dropped, but rows neither written nor deleted"
+    REFUSES_ALL = "rows can be read, but neither written nor deleted"
+
+    def refuses(self, effects: Iterable[Effect]) -> bool:
+        refused = GROWING_EFFECTS if self is Shortage.REFUSES_GROWTH else (*GROWING_EFFECTS, DELETE_ROW)
+        return self is Shortage.REFUSES_ALL or any(effect[0] in refused for effect in effects)
 
 
 class _Refusal(NamedTuple):
@@ -76,7 +89,7 @@ class WriteAdmission:
         self.exempt_fiber: Any = None
         self._refusals: dict[object, _Refusal] = {}  # by owner, the newest first
         self._damage = self._shortage = ""
-        self._may_delete = True
+        self._shortage_level = Shortage.REFUSES_GROWTH
         self._holds: list[WriteHold] = []
 
     def check(self, effects: Sequence[Effect], ignores_refusals: bool = False) -> None:
@@ -95,7 +108,7 @@ class WriteAdmission:
         self.check_read_only(effects)
         if self._damage:
             raise ReqlOpFailedError(self._damage)
-        if self._shortage and (not self._may_delete or any(effect[0] in GROWING_EFFECTS for effect in effects)):
+        if self._shortage and self._shortage_level.refuses(effects):
             raise ReqlOpFailedError(self._shortage)
         for hold in self._holds:
             if not hold.admits(effects, has_written):
@@ -131,8 +144,8 @@ class WriteAdmission:
         self._damage = reason
         self._update()
 
-    def set_shortage(self, reason: str, *, may_delete: bool = True) -> None:
-        self._shortage, self._may_delete = reason, may_delete
+    def set_shortage(self, reason: str, shortage: Shortage = Shortage.REFUSES_GROWTH) -> None:
+        self._shortage, self._shortage_level = reason, shortage
         self._update()
 
     def add_hold(self, hold: WriteHold) -> None:

@@ -15,6 +15,7 @@ from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import SingleRowEffect
 from rewinddb.model.errors import Corrupt, Overloaded
 from rewinddb.model.keys import prefix_range
+from rewinddb.model.scan_pause import LongScan, give_up, with_pause
 from rewinddb.reql.context.disk import Load, RowChange, ScanChunk
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.unique import EnforcedIndexes
@@ -129,9 +130,10 @@ class DiskReads:
     def _plan_holders(self, prefix: bytes, ranges: Sequence[tuple[bytes, bytes]]) -> Load | None:
         """Plans the load of the first row in each range of index entries."""
         try:
-            keys = [prefix + key for low, high in ranges for key in self._engine.scan_chunk(low, high, 1)[1]]
-        except Corrupt:
-            return None  # the check reports it
+            first = partial(with_pause, give_up, self._engine.scan_chunk)
+            keys = [prefix + key for low, high in ranges for key in first(low, high, 1)[1]]
+        except (Corrupt, LongScan):
+            return None  # the check reports the error, or reads the rows itself
         return self._plan_keys(keys)
 
     def plan_scan(self, table_id: int, chunk: ScanChunk) -> Load | None:

@@ -3,6 +3,9 @@
 A full disk does not stop a running server. As space runs low, leftovers and then history are deleted, and log is
 released; writes are rejected only if that is not enough. A write that still finds no space waits, in the WAL
 (`wal.space`) or here for the storage engine. Reads continue.
+
+The reserve is for getting out of a shortage. Compactions and index builds leave it alone, and deletions of rows leave
+half of it, so that a table can always be dropped (`dropped_space`).
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 from rewinddb.consensus.flush_policy import DEFAULT_FLUSH_BYTES
 from rewinddb.consensus.logstore import LogStore
@@ -21,9 +24,10 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.server.data.admission import WriteAdmission
+from rewinddb.server.data.admission import Shortage, WriteAdmission
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.rocks import RocksEngine
 from rewinddb.wal.segment import is_spare
 
 log = logging.getLogger("rewinddb.server")
@@ -33,6 +37,8 @@ RESERVED_DIVISOR: Final = 10  # 1/N of a small disk is kept free
 RESUME_FACTOR: Final = 1.5  # writes resume when this multiple of the reserve is free
 LOG_DIVISOR: Final = 2  # the retained log may take 1/N of its own size plus the free space
 FLUSH_DIVISOR: Final = 16  # flush whenever the log grows by 1/N of that sum, since only flushed log can be released
+SEGMENT_DIVISOR: Final = 8  # a segment ends at 1/N of that sum, since the log is released in whole segments
+MIN_SEGMENT_BYTES: Final = 1 << 20
 MIN_FLUSH_BYTES: Final = 4 << 20
 DISK_NAME: Final = "The disk of this server"
 MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
@@ -61,6 +67,15 @@ def spare_bytes(directory: Path, freed_bytes: int = 0) -> int:
     """
     free_bytes, disk_bytes = disk_usage(directory)
     return max(0, free_bytes + freed_bytes - margin_bytes(disk_bytes)) if disk_bytes else sys.maxsize
+
+
+def compaction_room_bytes(directory: Path) -> int:
+    """The space above the reserve on the disk of `directory`, or 0 if that disk is gone."""
+    try:
+        free_bytes, disk_bytes = disk_usage(directory)
+    except OSError:  # the monitor stops the server
+        return 0
+    return max(0, free_bytes - reserved_bytes(disk_bytes)) if disk_bytes else sys.maxsize
 
 
 def memtable_bytes(directory: Path) -> int:
@@ -120,7 +135,14 @@ class RetryOnFullDisk:
 class DiskSpaceMonitor:
     """The disk space monitor. After `begin`, `tick` must be called every second.
 
-    `required_bytes` returns the free space for which a snapshot is waiting, or 0.
+    `required_bytes` returns the free space for which a snapshot is waiting, or 0. Writes can use up the reserve in less
+    than a second, so they also cause measurements, which `soon` schedules.
+
+    Attributes:
+        is_short: Writes are refused.
+        is_tight: Also true while history is being deleted, and writes may use the reserve. Background work waits.
+        on_change: Called when a shortage begins or ends.
+        full_quorum: Returns the names of the members with a full disk, if no write can be committed without one.
     """
 
     def __init__(
@@ -133,7 +155,13 @@ class DiskSpaceMonitor:
         disk: Callable[[Path], tuple[int, int]] = disk_usage,
         disk_name: str = DISK_NAME,
         required_bytes: Callable[[], int] = lambda: 0,
+        soon: Callable[[Callable[[], None]], object] = lambda call: call(),
     ) -> None:
+        self.on_change: Callable[[], object] = lambda: None
+        self.full_quorum: Callable[[], Sequence[str]] = lambda: ()
+        self._rows = machine
+        self._soon = soon
+        self._is_scheduled = False
         self._data_directory = directory
         self._path = directory.path
         self._store = store
@@ -149,6 +177,8 @@ class DiskSpaceMonitor:
         self._shortage = ""  # describes the last one
         self.free_bytes, self._disk_bytes = disk(directory.path)
         self.is_short = False
+        self.is_tight = False
+        self._rolled_index = 0  # the first of the last segment that was ended early
         self._stalled_ticks = 0
         self._failures = 0
 
@@ -166,6 +196,26 @@ class DiskSpaceMonitor:
 
     def tick(self) -> None:
         """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
+        if self.machine.failures == self._failures:
+            self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
+        self._failures = self.machine.failures
+        self._engine.on_growth = self.measure_soon
+        self._engine.fit_compactions()
+        self._measure()
+        self._check_engine(reserved_bytes(self._disk_bytes))
+
+    def measure_soon(self) -> None:
+        """Has no effect before `begin`."""
+        if self.machine.is_retry_enabled and not self._is_scheduled:
+            self._is_scheduled = True
+            self._soon(self._measure)
+
+    @property
+    def _engine(self) -> RocksEngine:
+        return cast(RocksEngine, self._rows.engine)
+
+    def _measure(self) -> None:
+        self._is_scheduled = False
         try:
             self._data_directory.check()
         except FolderGone as error:
@@ -176,15 +226,14 @@ class DiskSpaceMonitor:
         usable_bytes = self.free_bytes + self._log_bytes()
         flusher.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, usable_bytes // FLUSH_DIVISOR))
         reserved = reserved_bytes(self._disk_bytes)
-        if self.machine.failures == self._failures:
-            self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
-        self._failures = self.machine.failures
+        left_bytes = max(0, self.free_bytes - self._store.queued_bytes - self._engine.memtable_bytes)
         is_waiting = self._store.is_out_of_space or self.machine.is_waiting
         if is_waiting and not self._node.is_leader:
             self._node.fail_reads(f"{self._disk_name} is full.")
         was_short = self.is_short
-        self.is_short = is_waiting or self.free_bytes < (reserved * RESUME_FACTOR if was_short else reserved)
-        self._check_engine(reserved)
+        self.is_short = is_waiting or left_bytes < (reserved * RESUME_FACTOR if was_short else reserved)
+        self.is_tight = self.is_short
+        self._end_long_segment(max(MIN_SEGMENT_BYTES, usable_bytes // SEGMENT_DIVISOR))
         if self.is_short and not was_short and self._is_about_to_recover(reserved):
             self.is_short = False
             self._store.drop_spares()
@@ -194,10 +243,22 @@ class DiskSpaceMonitor:
         if self.is_short or self._log_bytes() > self.log_limit():
             flusher.release()
         if self.is_short:
-            self._handle_shortage(is_waiting, was_short)
-        elif was_short:
-            log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
-            self._admission.set_shortage("")
+            shortage = Shortage.REFUSES_GROWTH if left_bytes >= reserved // 2 else Shortage.REFUSES_ROWS
+            self._handle_shortage(Shortage.REFUSES_ALL if is_waiting else shortage, was_short)
+        else:
+            names = " and ".join(self.full_quorum())
+            self._admission.set_shortage(names and _describe_shortage(f"The disk of {names} is full"))
+            if was_short:
+                log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
+        if self.is_short != was_short:
+            self.on_change()
+
+    def _end_long_segment(self, max_bytes: int) -> None:
+        """Otherwise the limit on the log could release a segment as soon as it ends, before a vault has all of it."""
+        for segment in self._store.segments[-1:]:
+            if segment.end > max_bytes and segment.first_index != self._rolled_index and not self.is_short:
+                self._rolled_index = segment.first_index
+                self._store.roll()
 
     def _make_room(self) -> None:
         """Gives up history and log for a snapshot that does not fit, but only if it fits without them."""
@@ -240,20 +301,24 @@ class DiskSpaceMonitor:
             info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
             yield Issue.critical("disk_full", str(self._path), self._shortage, info)
 
-    def _handle_shortage(self, is_waiting: bool, was_short: bool) -> None:
-        allowed = "read, but neither written nor deleted" if is_waiting else "read and deleted, but not written"
-        self._shortage = (
-            f"{self._disk_name} is full ({format_size(self.free_bytes)} are free): rows can be {allowed} until "
-            f"there is more space. The data directory is {self._path}."
-        )
-        self._admission.set_shortage(self._shortage, may_delete=not is_waiting)
+    def _handle_shortage(self, shortage: Shortage, was_short: bool) -> None:
+        state = f"{self._disk_name} is full ({format_size(self.free_bytes)} are free)"
+        self._shortage = f"{_describe_shortage(state, shortage)} The data directory is {self._path}."
+        self._admission.set_shortage(self._shortage, shortage)
         if not was_short:
             log.error("%s", self._shortage)
             self._store.drop_spares()
         if not self._store.is_out_of_space or self.free_bytes < reserved_bytes(self._disk_bytes) * RESUME_FACTOR:
             self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
-        if is_waiting:  # fail the waiting writes instead of blocking them indefinitely
+        if shortage is Shortage.REFUSES_ALL:  # fail the waiting writes instead of blocking them indefinitely
             self._node.fail_waiters(self._node.core.raft_term, self._shortage)
 
     def _log_bytes(self) -> int:
         return sum(segment.end for segment in self._store.segments)
+
+
+def _describe_shortage(state: str, shortage: Shortage = Shortage.REFUSES_GROWTH) -> str:
+    remedy = "Enlarge the disk, or drop a table or an index; deleting rows may not free any space."
+    if shortage is Shortage.REFUSES_ALL:
+        remedy = "Enlarge the disk, or delete files on it that do not belong to the server."
+    return f"{state}: {shortage.value} until there is more space. {remedy}"

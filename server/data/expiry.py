@@ -9,10 +9,12 @@ from __future__ import annotations
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
+from time import thread_time
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.constraints import all_constraints, constraints_of, indexes_by_id
+from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.model.keys import TIME_KEY, after_prefix, double_key
@@ -95,11 +97,12 @@ class RowExpiry:
         expiry = None if table is None else constraints_of(table).expiry
         if table is None or expiry is None or expiry.paused or not data.index_ready(expiry.index_id):
             return
+        options = table.options
         low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self._now_ms() / 1000))
         found = data.scan_index_chunk(expiry.index_id, low, high, self._batch_rows)[1]
         if not found:
             return
-        options, keys = table.options, list(dict.fromkeys(found))
+        keys = list(dict.fromkeys(found))
         query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {data.catalog.name_of(table)}")
         if (
             self._disk.is_slow
@@ -125,9 +128,9 @@ class RowExpiry:
         """Deletes the rows that still have a time in [low, high). Returns whether all were examined."""
         function = index_function(table, indexes_by_id(table)[index_id])
         decode = function.decoder(function.fields)
-        size = 0
+        size, budget = 0, CpuBudget(BATCH_S, thread_time)
         for key in keys:
-            if batch.rows and (size >= BATCH_BYTES or self._fibers.run_s() >= BATCH_S):
+            if batch.rows and (size >= BATCH_BYTES or budget.is_spent(self._fibers.run_s())):
                 return False
             row = self._data.get_pending(table.table_id, key)
             if row is not None and any(low <= time < high for time in function.keys_of(decode([row]))[0]):

@@ -5,16 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.model.errors import StorageDamaged
+from twisted.python.failure import Failure
+
+from rewinddb.model.errors import NoSpace, StorageDamaged
+from rewinddb.model.scan_pause import LongScan, give_up, with_pause
+from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.disk import Load
 from rewinddb.storage.machine import Machine
 
 PAUSE_S = 0.0  # between slices; even 0 yields to the event loop
 DAMAGE_RETRY_S = 5.0
+SPACE_RETRY_S = 1.0
 
 
 class IndexBuildScheduler:
-    """Calls `build_step` while work remains. `on_fatal` receives any error but damage.
+    """Calls `build_step` while work remains. `on_fatal` receives any error but damage and a full disk.
 
     `plan_load` returns None if the disk is fast, and otherwise a load that must precede the next chunk.
     """
@@ -23,13 +28,17 @@ class IndexBuildScheduler:
         self,
         machine: Machine,
         reactor: Any,
+        fibers: FiberPool,
         on_fatal: Callable[[Exception], None],
         plan_load: Callable[[], Load | None] = lambda: None,
+        is_disk_full: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_disk_full = is_disk_full
         self._plan_load = plan_load
         self._is_loading = False
         self._machine = machine
         self._reactor = reactor
+        self._fibers = fibers
         self._on_fatal = on_fatal
         self._call: Any = None
         self._is_stopped = False
@@ -48,7 +57,10 @@ class IndexBuildScheduler:
 
     def _step(self) -> None:
         self._call = None
-        self._guard(self._load_or_build)
+        if self._is_disk_full() and self._machine.next_build_chunk() is not None:
+            self._call = self._reactor.callLater(SPACE_RETRY_S, self._step)
+        else:
+            self._guard(self._load_or_build)
 
     def _load_or_build(self) -> None:
         load = self._plan_load()
@@ -63,11 +75,26 @@ class IndexBuildScheduler:
         if not self._is_stopped and self._machine.build_step(0.0):
             self.wake()
 
+    def _skip_deleted_rows(self) -> None:
+        """Reads the next chunk in a fiber. The engine remembers where its rows are, so the next read is fast."""
+        if (chunk := self._machine.next_build_chunk()) is not None:
+            self._machine.engine.scan_chunk(*chunk)
+
+    def _skipped(self, outcome: object) -> None:
+        """After an error, the next step meets it again or has a new engine."""
+        self._is_loading = False
+        self._reactor.callLater(DAMAGE_RETRY_S if isinstance(outcome, Failure) else PAUSE_S, self.wake)
+
     def _guard(self, step: Callable[[], None]) -> None:
         try:
-            step()
+            with_pause(give_up, step)
+        except LongScan:
+            self._is_loading = True
+            self._fibers.run_task(self._skip_deleted_rows).addBoth(self._skipped)
         except StorageDamaged:  # the engine has reported it
             self._reactor.callLater(DAMAGE_RETRY_S, self.wake)
+        except NoSpace:
+            self._reactor.callLater(SPACE_RETRY_S, self.wake)
         except Exception as error:  # fatal, like a failed apply: the stored state may be damaged
             self.stop()
             self._on_fatal(error)

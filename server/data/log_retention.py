@@ -3,9 +3,14 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from math import inf
+from typing import Final, NamedTuple
 
 from rewinddb.consensus.logstore import LogStore
+from rewinddb.model.clocks import MonotonicClock
+
+MAX_STANDSTILL_S: Final = 60.0  # after which a member that was catching up counts as stuck or gone
 
 
 class LogRetention:
@@ -68,3 +73,43 @@ class CatchUpRetention:
         if slowest is None:
             return None
         return max(slowest + 1, self._retention.newest(self._size) or 0)
+
+
+class _Lagging(NamedTuple):
+    match: int
+    advanced_s: float
+
+
+class AdvancingMembers:
+    """Retains any amount of log for the members that are working off a backlog. Call `tick` every second.
+
+    A snapshot would only start them again with a backlog as long as its transfer. A member that has merely stopped
+    gets nothing here, because it has to advance after it was first seen far behind.
+
+    Args:
+        far_bytes: The backlog from which a member is watched. It must be below what `CatchUpRetention` keeps.
+        matches: Returns the last entry of each other member, or nothing unless this server leads.
+    """
+
+    def __init__(
+        self, retention: LogRetention, far_bytes: int, matches: Callable[[], Mapping[int, int]], seconds: MonotonicClock
+    ) -> None:
+        self._retention = retention
+        self._far_bytes = far_bytes
+        self._matches = matches
+        self._seconds = seconds
+        self._lagging: dict[int, _Lagging] = {}
+
+    def tick(self) -> None:
+        known, self._lagging = self._lagging, {}
+        near_index = self._retention.newest(self._far_bytes) or 0
+        for member, match in self._matches().items():
+            if match + 1 < near_index:
+                before = known.get(member, _Lagging(match, -inf))
+                self._lagging[member] = _Lagging(match, self._seconds()) if match > before.match else before
+
+    def first_index(self) -> int | None:
+        """Returns the first entry to retain, or None."""
+        self.tick()
+        since_s = self._seconds() - MAX_STANDSTILL_S
+        return min((one.match + 1 for one in self._lagging.values() if one.advanced_s > since_s), default=None)

@@ -18,6 +18,7 @@ from rewinddb.model.constraints import UNIQUE, constraints_of, indexes_by_id
 from rewinddb.model.effect import Effect, row_changes, written_tables
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import after_prefix
+from rewinddb.model.scan_pause import keep_going, with_pause
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.context.waiting import pause
@@ -121,7 +122,7 @@ class UniqueCheck:
     def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingRows) -> None:
         self._pending_keys = pending_keys
         self._enforced = pending_keys.enforced
-        self._scan = rows.scan_index_chunk
+        self._scan = partial(with_pause, keep_going, rows.scan_index_chunk)  # within a batch, and for one key
         self._get = partial(pending.get, self._enforced.table.table_id)
         self._keys: dict[bytes, set[IndexKey]] = {}  # of the rows whose keys the accepted writes change
         self._holders: dict[IndexKey, bytes] = {}

@@ -1,7 +1,7 @@
-"""Reopens the rows of a running server whose storage engine has stopped at a read error.
+"""Reopens the rows of a running server whose storage engine has stopped at a read error, or has no room to compact.
 
-RocksDB refuses all writes after a compaction or a flush has met one. This does what a restart would: it opens the
-flushed state and replays the log. The old engine serves reads meanwhile, so the new one works on hard links.
+RocksDB refuses all writes after a compaction or a flush has met a read error. This does what a restart would: it opens
+the flushed state and replays the log. The old engine serves reads meanwhile, so the new one works on hard links.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from twisted.internet.threads import deferToThread
 
@@ -21,8 +21,12 @@ from rewinddb.server.cluster.snapshots import SnapshotManager
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.checking import open_checked
+from rewinddb.storage.compaction_sizes import Ranges, files_within
+from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.frozen_copy import make_lasting_copy
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.manifest import remove_files
+from rewinddb.storage.rocks import RocksEngine
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -30,9 +34,12 @@ STEP_BYTES: Final = 128 << 10
 POLL_S: Final = 0.002
 
 
-async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_rows: Callable[[Path], Machine]) -> bool:
-    """Replaces a stopped storage engine by a working one with the same rows. The node stays paused.
+async def reopen_rows(
+    server: ServerContext, snapshots: SnapshotManager, open_rows: Callable[[Path], Machine], dropped: Ranges = ()
+) -> bool:
+    """Replaces the storage engine of a paused node by a new one with the same rows. The node stays paused.
 
+    The new one lacks the files that lie within the `dropped` ranges.
     Returns False if a snapshot is replacing the rows anyway. Raises RewindError or OSError.
     """
     node, old = server.node, server.directory.rows
@@ -50,6 +57,10 @@ async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_ro
         on_failure.callback(machine.close)
         await _replay(server, machine, last_index)
         await deferToThread(machine.flush)
+        if dropped:
+            await deferToThread(_close_without, machine, dropped)
+            machine = await deferToThread(open_rows, rows)
+            on_failure.callback(machine.close)
         if node.is_refilling or server.directory.rows != old:
             return False
         if node.flusher.in_progress is not None or machine.applied_index != last_index:
@@ -61,8 +72,22 @@ async def reopen_rows(server: ServerContext, snapshots: SnapshotManager, open_ro
         node.fail(error)
         raise
     node.damage = None
-    log.warning("reopened the rows at log index %d, because a read error had stopped the storage engine", last_index)
+    purpose = (
+        "to free the space of dropped tables" if dropped else "because a read error had stopped the storage engine"
+    )
+    log.warning("reopened the rows at log index %d, %s", last_index, purpose)
     return True
+
+
+def _close_without(machine: Machine, dropped: Ranges) -> None:
+    engine, tombstones = cast(RocksEngine, machine.engine), WriteSet()
+    for low, high in dropped:  # a removed file may have the tombstone that hides the keys of a remaining one
+        tombstones.delete_range(low, high)
+    engine.write(tombstones, engine.applied_index)
+    engine.flush()
+    files = files_within(engine.files(), dropped)
+    machine.close()
+    remove_files(engine.directory, files)
 
 
 async def _replay(server: ServerContext, machine: Machine, last_index: int) -> None:

@@ -12,7 +12,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.documents import Row, to_datum
-from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, RewindError, StorageDamaged
+from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, Overloaded, RewindError, StorageDamaged
 from rewinddb.model.issue import Issue
 from rewinddb.model.storage_findings import UNREADABLE, StorageStatus
 from rewinddb.reql.context.env import Env
@@ -33,6 +33,7 @@ from rewinddb.server.integrity.scrub import ScrubSchedule
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.table import refuse_writes
+from rewinddb.storage.compaction_sizes import Ranges
 from rewinddb.storage.damage import SUSPICIONS, named_file
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
@@ -234,6 +235,22 @@ class IntegrityService:
             if is_reopened:
                 health.rows_reopened(before)
                 node.resume_applying()
+
+    async def reopen_without(self, dropped: Ranges) -> None:
+        """Reopens sound rows without the files within dropped ranges. Raises RewindError or OSError."""
+        server, node = self._server, self._server.node
+        if node.is_paused or node.is_installing or self._reopening.is_running or not self._is_running:
+            raise Overloaded("The rows are being replaced.")
+        before = server.directory.rows
+        with self._reopening.running_here():
+            node.pause_applying()
+            try:
+                await node.flusher.flush()
+                if await reopen_rows(server, self._cluster.snapshots, self._ports.open_rows, dropped):
+                    self._health.rows_reopened(before)
+            finally:
+                if self._health.damage is None:
+                    node.resume_applying()
 
     # -- called by log retention and by the snapshot manager
 

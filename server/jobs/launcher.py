@@ -20,6 +20,7 @@ from twisted.internet.defer import Deferred
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.host.heap import MALLOC_ENVIRONMENT
+from rewinddb.server.jobs.activity import BUSY
 from rewinddb.server.jobs.fork_client import ForkClient
 from rewinddb.server.jobs.messages import (
     AnyRequest,
@@ -145,6 +146,8 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
             kind = message["event"]
         except (ValueError, KeyError, TypeError):  # printed by a library
             log.warning("ignoring unexpected output of a worker process: %r", line[:200])
+            return
+        if kind == BUSY:
             return
         if kind == "failed":
             del message["event"]

@@ -70,7 +70,7 @@ class Transfer:
 def transfer(tmp_path: Path) -> Iterator[Transfer]:
     transfer = Transfer(tmp_path)
     yield transfer
-    transfer.sender.tick(float("inf"))  # it gives up and closes its source
+    transfer.sender.close()
     transfer.receiver.close()
 
 
@@ -262,6 +262,17 @@ def test_newer_snapshot_replaces_current_transfer() -> None:
     assert sender.take() == [SnapshotOffer(transfer_id_of(Snapshot(8, 2)), message_of(8), 100)]
 
 
+def test_verification_has_no_deadline_while_the_link_is_up() -> None:
+    sender = Sender()
+    sender.want(100)
+    sender.sender.tick(90_000.0)
+    sender.sender.link_down()
+    sender.sender.tick(90_059.0)
+    assert sender.reports == []
+    sender.sender.tick(90_061.0)
+    assert sender.reports == [False]
+
+
 def test_transfer_has_no_deadline_while_receiver_replies() -> None:
     sender = Sender()
     for step in range(1, 6):
@@ -312,9 +323,9 @@ def test_delivery_follows_verification_even_after_disconnect(error: OSError | No
     for part in (OFFER, SnapshotChunk(TRANSFER_ID, 0, bytes(99)), *2 * [SnapshotChunk(TRANSFER_ID, 99, b"x")]):
         receiver.on_transfer_message(part)
     receiver.close()
-    assert (replies, file.events) == ([SnapshotAck(TRANSFER_ID, 0), SnapshotAck(TRANSFER_ID, 99)], ["open 7", "finish"])
+    assert (replies, file.events) == ([SnapshotAck(TRANSFER_ID, at) for at in (0, 99, 100)], ["open 7", "finish"])
     file.checks[0](error)
-    assert replies[2:] == (
+    assert replies[3:] == (
         [SnapshotFailed(TRANSFER_ID, "damaged")] if error else [message_of(7), SnapshotDone(TRANSFER_ID)]
     )
 

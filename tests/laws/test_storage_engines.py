@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from rewinddb.model.keys import after_prefix
-from rewinddb.storage import rocks, tombstone_ranges
+from rewinddb.storage import rocks
 from rewinddb.storage.engine import Reader, View, WriteSet, scan
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
@@ -186,14 +186,11 @@ class EnginesWithBufferedRows(Engines):
 
 
 class EnginesThatRememberGaps(Engines):
-    """Every scan counts as slow, and all empty ranges are recorded."""
+    """Even a few tombstones make a scan record their range."""
 
     def __init__(self) -> None:
         self._slowness = pytest.MonkeyPatch()
-        self._slowness.setattr(rocks, "_skips_many", lambda cursor, key: True)
-        self._slowness.setattr(tombstone_ranges, "SEARCH_BUDGET_FRACTION", 1e9)
-        for name in ("SLOW_SCAN_S", "SLOW_ROW_S"):
-            self._slowness.setattr(rocks, name, -1.0)
+        self._slowness.setattr(rocks, "MAX_SKIPS", 12)
         super().__init__()
 
     def teardown(self) -> None:

@@ -167,6 +167,9 @@ class SmallWorld:
     def seconds(self) -> float:
         return self.now_s()
 
+    def cpu_seconds(self) -> float:
+        return self.now_s()
+
     def random(self) -> random.Random:
         return self._rng
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import random
-from itertools import accumulate, count, islice
+from itertools import islice
 from pathlib import Path
 
 import pytest
 
 from rewinddb.model.keys import after_prefix
-from rewinddb.storage import rocks, tombstone_ranges
+from rewinddb.storage import rocks
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.rocks import STEPPED_ROWS, RocksEngine, RocksReader
@@ -55,23 +55,14 @@ def compare(rng: random.Random, found: Reader, expected: Reader) -> None:
 
 
 @pytest.mark.parametrize("settings", [SMALL, RocksSettings(cache_bytes=4 << 30)], ids=["small", "large"])
-@pytest.mark.parametrize(("seed", "is_slow"), [(1, False), (2, True)])
+@pytest.mark.parametrize(("seed", "has_gaps"), [(1, False), (2, True)])
 def test_reads_match_sorted_dict(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, is_slow: bool, settings: RocksSettings
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int, has_gaps: bool, settings: RocksSettings
 ) -> None:
-    """With `is_slow`, each scan records tombstone ranges. Large caches store rows differently."""
+    """With `has_gaps`, even a few tombstones make a scan record their range. Large caches store rows differently."""
     rng = random.Random(seed)
-    if is_slow:
-        slowness = random.Random(seed)
-        seconds = accumulate(slowness.random() < 0.8 for _ in count())
-        monkeypatch.setattr(tombstone_ranges, "thread_time", lambda: next(seconds))
-        for module, name, value in (
-            (tombstone_ranges, "MAX_CREDIT_S", 1e9),
-            (tombstone_ranges, "SEARCH_BUDGET_FRACTION", 1e12),
-            (rocks, "SLOW_SCAN_S", -1.0),
-            (rocks, "SLOW_ROW_S", -1.0),
-        ):
-            monkeypatch.setattr(module, name, value)
+    if has_gaps:
+        monkeypatch.setattr(rocks, "MAX_SKIPS", 12)
     engine, model = RocksEngine(tmp_path / "db", settings), MemoryEngine()
     views = (engine.view(), model.view())
     for number in range(1, 40):

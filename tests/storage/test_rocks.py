@@ -9,14 +9,14 @@ import subprocess
 import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from itertools import count, pairwise
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from rewinddb.model.errors import Corrupt, DiskFull, FolderInUse, NoSpace, Overloaded, StorageDamaged
-from rewinddb.storage import rocks, tombstone_ranges
+from rewinddb.storage import rocks
 from rewinddb.storage.bulk_load import write_sorted
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES
@@ -37,9 +37,13 @@ def rows_of(count: int, value: bytes = b"v" * 100) -> WriteSet:
     return changes
 
 
-def record_all_empty_ranges(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(rocks, "SLOW_SCAN_S", -1.0)
-    patch.setattr(rocks, "_skips_many", lambda cursor, key: True)
+def record_empty_table(engine: RocksEngine) -> None:
+    """Makes the engine remember that table 1 has no keys."""
+    low, changes = table_prefix(1), WriteSet()
+    changes.rows = dict.fromkeys(low + b"%c%03d" % (letter, at) for letter in b"cn" for at in range(200))
+    engine.write(changes, 1)
+    assert engine.scan_chunk(low, prefix_end(low), 10) == ([], [])
+    assert not list(engine._tombstones.subranges(low, prefix_end(low)))
 
 
 @pytest.fixture
@@ -171,21 +175,10 @@ def test_short_scan_does_not_mistake_damage_for_end(damaged: Path, monkeypatch: 
             for reverse in (False, True):
                 with pytest.raises(Corrupt):
                     read(low, high, 64, reverse)
-    readable = next(at for at in range(bad, 0, -1) if can_be_read(engine, keys[at]))
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", -1.0)  # a tombstone search goes one step further than the scan
-    with pytest.raises(Corrupt):
-        engine.scan_values(keys[readable], b"s", 1)
     engine.close()
 
 
-def can_be_read(engine: RocksEngine, key: bytes) -> bool:
-    try:
-        return bool(engine.get(key))
-    except Corrupt:
-        return False
-
-
-def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cached_results_are_not_read_again(engine: RocksEngine) -> None:
     """Writes that bypass the engine are invisible to its row, lookup and tombstone caches until they are cleared."""
     table, index = table_prefix(1), sindex_prefix(2) + b"a"
 
@@ -199,10 +192,7 @@ def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pyt
         rows = [engine.get(table + b"k"), *engine.get_many([table + b"k"])]
         return [len(values) for values, _ in scans] + [row is not None for row in rows]
 
-    with monkeypatch.context() as slow:
-        record_all_empty_ranges(slow)
-        engine.scan_values(table, prefix_end(table), 1)
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
+    record_empty_table(engine)
     assert found() == [0] * 8
     engine._db[table + b"k"] = engine._db[index + b"k"] = b"unseen"
     assert found() == [0] * 8
@@ -213,10 +203,8 @@ def test_cached_results_are_not_read_again(engine: RocksEngine, monkeypatch: pyt
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_scan_finds_rows_around_and_inside_former_gaps(
-    engine: RocksEngine, monkeypatch: pytest.MonkeyPatch, reverse: bool
-) -> None:
-    record_all_empty_ranges(monkeypatch)
+def test_scan_finds_rows_around_and_inside_former_gaps(engine: RocksEngine, reverse: bool) -> None:
+    record_empty_table(engine)
     low, written = table_prefix(1), []
     for index, keys in enumerate(([b"b", b"m", b"y"], [b"a", b"f", b"z"]), 1):
         changes = WriteSet()
@@ -263,9 +251,9 @@ def test_row_reader_does_not_fill_cache(engine: RocksEngine) -> None:
     assert engine.sizes()["cache_bytes"] < before + 100_000
 
 
-def test_ingest_invalidates_negative_caches(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    record_all_empty_ranges(monkeypatch)
+def test_ingest_invalidates_negative_caches(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "db", SMALL)
+    record_empty_table(engine)
     low, keys = table_prefix(1), [b"a", b"b", b"c"]
     assert engine.scan_chunk(low, prefix_end(low), 10) == ([], [])
     assert engine.get_many([low + b"b"]) == [engine.get(low + b"b")] == [None]
@@ -276,73 +264,6 @@ def test_ingest_invalidates_negative_caches(tmp_path: Path, monkeypatch: pytest.
     assert engine.scan_chunk(low, prefix_end(low), 10) == ([low + key for key in keys], keys)
     assert engine.get_many([low + b"b"]) == [engine.get(low + b"b")] == [b"b"]
     engine.close()
-
-
-@pytest.mark.parametrize("reverse", [False, True])
-@pytest.mark.parametrize("is_flushed", [False, True])
-def test_only_long_runs_of_tombstones_become_gaps_on_a_slow_machine(engine, monkeypatch, reverse, is_flushed):
-    low, live = table_prefix(1), [200, 201, 210, 500, 501]
-    keys = [low + b"%03d" % number for number in range(700)]
-    changes = WriteSet()
-    changes.rows = {key: b"v" if number in live else None for number, key in enumerate(keys)}
-    engine.write(changes, 1)
-    if is_flushed:
-        engine.flush()
-    monkeypatch.setattr(rocks, "perf_counter", count().__next__)
-    monkeypatch.setattr(tombstone_ranges, "thread_time", count(1).__next__)
-    assert sorted(engine.scan_chunk(low, prefix_end(low), 10, reverse)[0]) == [keys[number] for number in live]
-    left = list(engine._tombstones.subranges(low, prefix_end(low)))
-    assert left == [(keys[200], keys[210] + b"\0"), (keys[500], keys[501] + b"\0")]
-
-
-def test_fast_scan_triggers_no_gap_search(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A gap search takes as long as the scan and covers the same range."""
-    searches: list[tuple[bytes, bytes, int, bool]] = []
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
-
-    def find(gaps: object, cursor: tombstone_ranges.Cursor, skips_many: object, *where: Any) -> None:
-        cursor.seek(low + b"b")
-        assert not cursor.valid()
-        searches.append(where)
-
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", find)
-    low = table_prefix(1)
-    changes = WriteSet()
-    changes.put(table_prefix(2) + b"a", b"2")
-    changes.put(low + b"a", b"1")
-    engine.write(changes, 1)
-
-    def scan() -> None:
-        for reverse in (False, True):
-            assert engine.scan_chunk(low, prefix_end(low), 10, reverse) == ([low + b"a"], [b"1"])
-            assert engine.scan_values(low, prefix_end(low), 10, reverse) == ([b"1"], b"")
-
-    scan()
-    assert not searches
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", -100.0)
-    scan()
-    assert [reverse for _, _, limit, reverse in searches if limit == 10] == [False, False, True, True]
-    searches.clear()
-    engine.scan_chunk(low, prefix_end(low), 1000)
-    assert searches == [(low, prefix_end(low), rocks.STEPPED_ROWS, False)]
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "should_search", lambda gaps, took_s: False)
-    scan()
-    assert len(searches) == 1, "there is no time left for searches"
-
-
-def test_slow_scan_threshold_grows_with_rows(engine: RocksEngine, monkeypatch: pytest.MonkeyPatch) -> None:
-    searches: list[object] = []
-    monkeypatch.setattr(tombstone_ranges.TombstoneRanges, "find", lambda *given: searches.append(given))
-    engine.write(rows_of(100), 1)
-    for read, rows, slow_s in (
-        (engine.scan_values, 10, rocks.SLOW_SCAN_S),
-        (engine.scan_chunk, 100, rocks.SLOW_SCAN_S + 100 * rocks.SLOW_ROW_S),
-    ):
-        for share in (0.9, 1.1):
-            monkeypatch.setattr(rocks, "perf_counter", count(100.0, share * slow_s).__next__)
-            searches.clear()
-            read(b"r", b"s", rows)
-            assert len(searches) == (share > 1)
 
 
 class Counted:
@@ -362,10 +283,7 @@ class Counted:
 
 @pytest.mark.parametrize("limit", [64, 1000])
 @pytest.mark.parametrize("reverse", [False, True])
-def test_scan_cost_depends_on_rows_not_limit(
-    engine: RocksEngine, limit: int, reverse: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(rocks, "SLOW_SCAN_S", 100.0)
+def test_scan_cost_depends_on_rows_not_limit(engine: RocksEngine, limit: int, reverse: bool) -> None:
     engine.write(rows_of(2000), 1)
     calls: list[str] = []
     engine._db = Counted(engine._db, calls)
@@ -378,25 +296,6 @@ def test_scan_cost_depends_on_rows_not_limit(
     assert len(engine.scan_chunk(b"r", b"s", 1000, reverse)[0]) == 1000 and len(calls) < 20, (
         "long chunks are built in C"
     )
-
-
-@pytest.mark.parametrize("order", [sorted, reversed, lambda keys: random.Random(0).sample(keys, len(keys))])
-@pytest.mark.parametrize("reverse", [None, False, True], ids=["get", "scan", "reverse scan"])
-def test_view_does_not_seek_for_each_deleted_key(engine, order, reverse):
-    keys = list(rows_of(900).rows)
-    kept = {keys[300], keys[301], keys[600]}
-    engine.write(rows_of(900, b"v"), 1)
-    changes = WriteSet()
-    for key in set(keys) - kept:
-        changes.delete(key)
-    engine.write(changes, 2)
-    calls = []
-    view = rocks.RocksView(Counted(engine._db.iter(), calls), 2)
-    for key in [*order(keys), *kept]:
-        found = view.get(key) if reverse is None else view.scan_values(key, key + b"\0", 5, reverse)[0]
-        assert bool(found) == (key in kept)
-    assert sum(call.startswith("seek") for call in calls) < 40
-    assert view.scan_chunk(keys[1], keys[-1], 10, bool(reverse))[0] == sorted(kept, reverse=bool(reverse))
 
 
 def test_directory_has_one_writer(tmp_path: Path, engine: RocksEngine) -> None:

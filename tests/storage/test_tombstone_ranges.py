@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left
 from itertools import pairwise
 
 import pytest
@@ -75,111 +75,6 @@ def test_gap_spanning_tables_is_ignored() -> None:
     assert gaps.has_gaps(b"r0001x")
 
 
-class Unreadable:
-    """A cursor that fails with a read error."""
-
-    def valid(self) -> bool:
-        return False
-
-    def seek(self, key: bytes) -> None:
-        """Finds nothing."""
-
-    seek_for_prev = seek
-
-    def next(self) -> None:
-        raise AssertionError("nobody goes on from nowhere")
-
-    prev = next
-
-    def key(self) -> bytes:
-        raise AssertionError("it is nowhere")
-
-    def status(self) -> None:
-        raise OSError("Input/output error")
-
-
-@pytest.mark.parametrize("reverse", [False, True])
-def test_read_error_is_not_a_gap(reverse: bool) -> None:
-    gaps = TombstoneRanges()
-    with pytest.raises(OSError, match="Input"):
-        gaps.find(Unreadable(), lambda key: True, PREFIX + b"a", PREFIX + b"z", 9, reverse)
-    assert not gaps
-
-
-class Clock:
-    """A cursor with a fake clock. Each move takes a quarter of a second, and so a whole search one second."""
-
-    def __init__(self) -> None:
-        self.keys = [PREFIX + b"a", PREFIX + b"b", PREFIX + b"c"]
-        self.at = 0
-        self.now_s = 0.0
-
-    def _move(self, at: int) -> None:
-        self.at = at
-        self.now_s += 0.25
-
-    def valid(self) -> bool:
-        return 0 <= self.at < len(self.keys)
-
-    def key(self) -> bytes:
-        return self.keys[self.at]
-
-    def seek(self, key: bytes) -> None:
-        self._move(bisect_left(self.keys, key))
-
-    def seek_for_prev(self, key: bytes) -> None:
-        self._move(bisect_right(self.keys, key) - 1)
-
-    def next(self) -> None:
-        self._move(self.at + 1)
-
-    def prev(self) -> None:
-        self._move(self.at - 1)
-
-    def status(self) -> None:
-        """All is well."""
-
-
-@pytest.fixture
-def cursor(monkeypatch: pytest.MonkeyPatch) -> Clock:
-    cursor = Clock()
-    monkeypatch.setattr(gaps_module, "thread_time", lambda: cursor.now_s)
-    return cursor
-
-
-@pytest.mark.slow
-@given(STEPS.filter(bool), st.tuples(KEYS, KEYS), st.booleans())
-def test_search_can_record_every_empty_range(
-    steps: list[tuple[bytes, ...]], bounds: tuple[bytes, bytes], reverse: bool
-) -> None:
-    """This includes a key at the exclusive end of the range."""
-    low, high = sorted(bounds)
-    cursor, gaps = Clock(), TombstoneRanges()
-    cursor.keys = sorted({key for _, *keys in steps for key in keys})
-    gaps.find(cursor, lambda key: True, low, high, len(cursor.keys), reverse)
-    left = [*gaps.subranges(PREFIX, PREFIX + b"z")]
-    assert all(inside(left, key) for key in cursor.keys)
-    assert [*gaps.subranges(low, high)] == [(key, key + b"\0") for key in cursor.keys if low <= key < high]
-
-
-@pytest.mark.parametrize("preempted_s", [0, 10])
-def test_failed_searches_get_a_share_of_the_cpu_time(cursor: Clock, preempted_s: int) -> None:
-    gaps, searches = TombstoneRanges(), 0
-    for _ in range(1000):
-        cursor.now_s += 1
-        if gaps.should_search(1 + preempted_s):
-            searches += 1
-            gaps.find(cursor, lambda key: False, PREFIX, PREFIX + b"z", 9, reverse=False)
-    assert searches == pytest.approx(1000 * gaps_module.SEARCH_BUDGET_FRACTION, abs=2)
-
-
-def test_a_search_that_found_a_gap_is_free(cursor: Clock) -> None:
-    gaps, cursor.now_s = TombstoneRanges(), 1
-    for _ in range(10):
-        assert gaps.should_search(0.001)
-        gaps.find(cursor, lambda key: True, PREFIX, PREFIX + b"z", 9, reverse=False)
-
-
 @pytest.mark.parametrize("order", [1, -1])
 def test_gap_limit_keeps_nearest(order: int) -> None:
     gaps = TombstoneRanges()
@@ -220,19 +115,14 @@ def test_only_unwritten_empty_ranges_are_skipped(seed: int) -> None:
         assert [*gaps.subranges(keys[low], keys[high], reverse=True)] == subranges[::-1]
 
 
-@pytest.mark.parametrize("reverse", [False, True])
-def test_search_covers_scan_plus_one_step(reverse: bool) -> None:
-    cursor, gaps = Clock(), TombstoneRanges()
-    a, b, c = cursor.keys
-    gaps.find(cursor, lambda key: True, PREFIX, PREFIX + b"z", 1, reverse)
-    expected = [(PREFIX, b + b"\0"), (c, c + b"\0")] if reverse else [(a, a + b"\0"), (b, PREFIX + b"z")]
-    assert [*gaps.subranges(PREFIX, PREFIX + b"z")] == expected
-
-
-def test_search_budget_is_capped(cursor: Clock) -> None:
-    gaps, cursor.now_s = TombstoneRanges(), 1e6
-    assert gaps.should_search(1e6)
-    gaps.find(cursor, lambda key: False, PREFIX, PREFIX + b"z", 9, reverse=False)
-    for expected in (False, True):
-        cursor.now_s += 1e6
-        assert gaps.should_search(0.6 / gaps_module.SEARCH_BUDGET_FRACTION) == expected
+def test_view_shares_only_what_was_not_written_since_it_was_taken() -> None:
+    engine = TombstoneRanges()
+    old_view = TombstoneRanges(engine)
+    engine.written({PREFIX + b"b": b"x"})
+    view = TombstoneRanges(engine)
+    with old_view.sharing(PREFIX, PREFIX + b"z") as add_old, view.sharing(PREFIX + b"c", PREFIX + b"z") as add:
+        engine.written({PREFIX + b"k": b"x"})
+        add_old(PREFIX, PREFIX + b"z")
+        add(PREFIX + b"c", PREFIX + b"z")
+    assert [*engine.subranges(PREFIX, PREFIX + b"z")] == [(PREFIX, PREFIX + b"c"), (PREFIX + b"k", PREFIX + b"k\0")]
+    assert [*view.subranges(PREFIX, PREFIX + b"z")] == [(PREFIX, PREFIX + b"c")]

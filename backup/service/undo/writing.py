@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
+from time import thread_time
 from typing import Final, NamedTuple
 
 from msgspec import UNSET
@@ -27,6 +28,7 @@ from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, violation_sample
 from rewinddb.backup.service.undo.written_values import WrittenValues
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
@@ -262,12 +264,12 @@ class RowUndo:
         table = self._table_of(chunk, batch, len(chunk.keys) - begin)
         end = len(chunk.keys) if table is None else begin
         if table is not None and rows is not None:
-            keys = chunk.keys[begin : begin + MAX_ROWS]
+            keys, budget = chunk.keys[begin : begin + MAX_ROWS], CpuBudget(TIME_SLICE_S, thread_time)
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
                 batch.add(data, rows, table, key, history, undo_row(history, job.overwrite, job.delta, self._fields))
                 end += 1
-                if not end % TIME_CHECK_ROWS and self._fibers.run_s() > TIME_SLICE_S:
+                if not end % TIME_CHECK_ROWS and budget.is_spent(self._fibers.run_s()):
                     break
         batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
         if rows is not None:

@@ -5,7 +5,8 @@ Usage: python -m integration.kit.faults.altered_server MODE serve ...
     blind          readers skip the freshness check of reads
     by-readers     readers get every connection
     hasty          takes a checkpoint in every second with writes
-    impatient      replication waits seconds, not a minute, for unlisted objects and after persistent errors
+    impatient      replication waits seconds, not a minute, for unlisted objects and after persistent errors,
+                   and a leader for a snapshot's receiver
     jumping        on SIGUSR1, the clock that times worker processes advances by an hour
     killing FILE   sends SIGKILL at a cutover step. FILE names the step and the victim: `server`, `children` or a PID
 """
@@ -95,10 +96,19 @@ def make_hasty() -> None:
 
 
 def make_impatient() -> None:
+    from rewinddb.consensus.snapshot_transfer import SnapshotSender
     from rewinddb.migration.replication.service import ReplicationService
     from rewinddb.migration.replication.worker.messages import Delays
+    from rewinddb.server.cluster import snapshots
 
     ReplicationService.delays = Delays(absence_s=2.0, persistent_error_s=2.0)
+    snapshots.OUTGOING_TTL_S = 3.0  # type: ignore[misc]
+    initialize = SnapshotSender.__init__
+
+    def with_timeout(self: SnapshotSender, *arguments: Any, **options: Any) -> None:
+        initialize(self, *arguments, **options | {"timeout_s": 3.0})
+
+    SnapshotSender.__init__ = with_timeout  # type: ignore[method-assign]
 
 
 def make_worker_clock_jump() -> None:

@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar, cast
 
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlResourceLimitError
+from rewinddb.model.scan_pause import with_pause
 from rewinddb.model.users import USERS
 from rewinddb.proxy.fibers import SLICE_S, FiberPool
 from rewinddb.reql.context.env import Data
@@ -81,7 +82,7 @@ class LiveRun:
         env.data = cast(Data, self.data)  # the compiler refuses the terms that need more than reads
         call = env.call = Call(env.world.query_stats, env.world.seconds, query.user, query.read.texts, query.parameters)
         try:
-            text, rows = query.read.evaluate(env, self._limits.result_bytes)
+            text, rows = with_pause(self.maybe_yield, query.read.evaluate, env, self._limits.result_bytes)
         except (Exception, QueryAborted):
             call.note_failure(env.rows_read, env.index_used)
             call.record_error()

@@ -24,7 +24,7 @@ class CountingFibers:
 
     def __init__(self, fibers, row_s=0.0):
         self.fibers, self.row_s = fibers, row_s
-        self.count, self.rows = 0, 0
+        self.count = self.rows = self.total_rows = 0
         self.wait, self.wait_for = fibers.wait, fibers.wait_for
         self.current = None
 
@@ -35,6 +35,7 @@ class CountingFibers:
 
     def run_s(self):
         self.rows += 1
+        self.total_rows += 1
         return self.rows * self.row_s
 
 
@@ -78,15 +79,17 @@ def test_large_query_yields_around_lifting(monkeypatch):
     assert steps[:3] == ["yield", "literals", "yield"]
 
 
-def test_slow_write_is_committed_in_smaller_batches():
+@pytest.mark.parametrize(("core_share", "batch_rows"), [(1, 10), (0.2, 50), (0, 125)])
+def test_slow_write_is_committed_in_smaller_batches(core_share, batch_rows):
     world = SmallWorld()
     world.run(r.db_create("d"))
     world.run(r.db("d").table_create("t"))
     world.run(r.db("d").table("t").insert([{"id": n} for n in range(ROWS)]))
     began = world.data.applied_index
     world.fibers = CountingFibers(world.fibers, row_writer.MAX_BATCH_S / 10)
+    world.cpu_seconds = lambda: core_share * world.fibers.total_rows * world.fibers.row_s
     assert world.run(r.db("d").table("t").update({"a": 1}, durability="soft"))["replaced"] == ROWS
-    assert world.data.applied_index - began >= ROWS / 10
+    assert world.data.applied_index - began == pytest.approx(ROWS / batch_rows + 1, abs=1)
 
 
 @pytest.mark.slow

@@ -424,7 +424,9 @@ def test_index_build_reads_in_threads(cold):
     server, failures = cold(), []
     server.run(table.index_create("copy", lambda row: row["id"]))
     before = read_bytes()
-    IndexBuildScheduler(server.machine, server.clock, failures.append, server.disk.plan_index_build).wake()
+    IndexBuildScheduler(
+        server.machine, server.clock, server.fibers, failures.append, server.disk.plan_index_build
+    ).wake()
     server.serve_until(lambda: failures or not server.machine.indexes_waiting)
     assert not failures and read_bytes() - before < 2 * BLOCK_BYTES
     assert server.run(table.order_by(index="copy")["id"]) == list(range(ROWS))

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
+from rewinddb.server.data.admission import Shortage
 from rewinddb.server.data.disk_space import (
     MAX_RESERVED_BYTES,
     DiskSpaceMonitor,
@@ -23,8 +24,10 @@ class World:
         self.free = 200_000_000
         self.calls = []
         self.store = SimpleNamespace(
-            segments=[SimpleNamespace(end=log_bytes)],
+            segments=[SimpleNamespace(end=log_bytes, first_index=1), SimpleNamespace(end=0, first_index=8)],
             is_out_of_space=False,
+            queued_bytes=0,
+            roll=lambda: self.calls.append("roll"),
             wait_for_space=self.wait_for_space,
             drop_spares=lambda: self.calls.append("no spares"),
         )
@@ -42,7 +45,8 @@ class World:
         )
         self.set_shortage("")
         self.is_gone, self.fatal = False, []
-        machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply)
+        self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None)
+        machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
         folder = SimpleNamespace(path="/data", check=self.check)
         self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
         self.space = DiskSpaceMonitor(
@@ -52,8 +56,9 @@ class World:
         self.error = None
         self.space.begin(self.node, self)
 
-    def set_shortage(self, reason, *, may_delete=True):
-        self.shortage, self.may_delete = reason, may_delete
+    def set_shortage(self, reason, level=Shortage.REFUSES_GROWTH):
+        self.shortage, self.may_delete = reason, level is not Shortage.REFUSES_ALL
+        self.level = level
 
     def check(self):
         if self.is_gone:
@@ -169,3 +174,30 @@ def test_memtable_fits_in_the_reserve(tmp_path, monkeypatch):
         disk = SimpleNamespace(f_bavail=blocks, f_blocks=blocks, f_frsize=1024)
         monkeypatch.setattr("os.statvfs", lambda folder, disk=disk: disk)
         assert memtable_bytes(tmp_path) == expected
+
+
+def test_unwritten_data_counts_as_used_and_deletions_leave_half_of_the_reserve():
+    world = World()
+    world.free, world.engine.memtable_bytes, world.store.queued_bytes = 50_000_000, 6_000_000, 5_000_000
+    world.engine.on_growth()
+    assert world.shortage and world.level is Shortage.REFUSES_GROWTH
+    world.tick(30_000_000)
+    assert world.level is Shortage.REFUSES_ROWS
+
+
+def test_leader_refuses_writes_that_need_a_member_with_a_full_disk():
+    world = World()
+    world.space.full_quorum = lambda: ["b", "c"]
+    world.space.measure_soon()
+    assert world.shortage.startswith("The disk of b and c is full") and not world.space.is_short
+    world.space.full_quorum = tuple
+    world.tick(200_000_000)
+    assert world.shortage == ""
+
+
+def test_segment_that_is_long_for_its_disk_ends_once():
+    world = World(log_bytes=0)
+    world.store.segments[-1].end = 30_000_000
+    for calls in (["roll"], []):
+        world.tick(100_000_000)
+        assert world.calls == calls

@@ -1,6 +1,7 @@
 """The files of dropped tables and indexes are deleted without further writes."""
 
 import random
+from dataclasses import replace
 
 import pytest
 from twisted.internet.defer import execute
@@ -19,9 +20,11 @@ class Server:
     def __init__(self, directory):
         self.now_s = 0.0
         self.compactions = 0
-        self.machine = Machine(RocksEngine(directory, SETTINGS), index_function)
+        self.room_bytes, self.is_short = 1 << 40, False
+        settings = replace(SETTINGS, room_bytes=lambda: self.room_bytes)
+        self.machine = Machine(RocksEngine(directory, settings), index_function)
         self.log = AppliedLog(self.machine)
-        self.collector = DroppedSpaceCollector(self.machine, lambda: self.now_s, self.in_thread)
+        self.collector = DroppedSpaceCollector(self.machine, lambda: self.now_s, self.in_thread, lambda: self.is_short)
 
     def in_thread(self, work):
         self.compactions += 1
@@ -95,3 +98,21 @@ def test_drop_before_a_restart_is_freed(server, tmp_path):
     restarted.wait(DELAY_S)
     assert restarted.size < 0.05 * before
     restarted.machine.close()
+
+
+def test_drop_that_cannot_be_compacted_within_the_free_space_waits_until_the_disk_is_full(server):
+    server.room_bytes = server.size // 4
+    server.log.add((Kind.DROP_TABLE, 2))
+    server.wait(INTERVAL_S)
+    assert server.compactions == 0
+    server.is_short = True
+    server.wait(0)
+    assert server.compactions == 1
+
+
+def test_drop_is_compacted_if_the_remaining_rows_fit(server):
+    before = server.size
+    server.room_bytes = before // 4
+    server.log.add(*((Kind.DROP_TABLE, table_id) for table_id in (2, 3)))
+    server.wait(DELAY_S)
+    assert server.size < 0.05 * before

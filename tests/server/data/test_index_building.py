@@ -2,6 +2,7 @@
 
 from twisted.internet.task import Clock
 
+from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.index_building import IndexBuildScheduler
 
 
@@ -21,7 +22,7 @@ class Work:
 
 def test_build_yields_between_slices():
     clock, work = Clock(), Work(3)
-    building = IndexBuildScheduler(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, FiberPool(clock), no_failure)
     building.wake()
     building.wake()
     seen = []
@@ -34,7 +35,7 @@ def test_build_yields_between_slices():
 
 def test_wake_resumes_for_new_work():
     clock, work = Clock(), Work(1)
-    building = IndexBuildScheduler(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, FiberPool(clock), no_failure)
     building.wake()
     clock.advance(0)
     work.slices = 3
@@ -46,7 +47,7 @@ def test_wake_resumes_for_new_work():
 
 def test_stop_is_final():
     clock, work = Clock(), Work(3)
-    building = IndexBuildScheduler(work, clock, no_failure)
+    building = IndexBuildScheduler(work, clock, FiberPool(clock), no_failure)
     building.wake()
     building.stop()
     building.wake()
@@ -58,7 +59,7 @@ def test_stop_is_final():
 def test_build_error_is_fatal():
     clock, work, failures = Clock(), Work(3), []
     work.build_step = lambda: 1 / 0
-    building = IndexBuildScheduler(work, clock, failures.append)
+    building = IndexBuildScheduler(work, clock, FiberPool(clock), failures.append)
     building.wake()
     clock.advance(0)
     assert [type(failure) for failure in failures] == [ZeroDivisionError]

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from hypothesis import given
 from hypothesis import strategies as st
 
-from rewinddb.server.data.log_retention import CatchUpRetention, LogRetention
+from rewinddb.server.data.log_retention import MAX_STANDSTILL_S, AdvancingMembers, CatchUpRetention, LogRetention
 
 
 @dataclass
@@ -83,3 +83,19 @@ def test_log_is_kept_from_the_first_needed_entry():
         kept = LogRetention(log, retain_bytes)
         kept.needs += [lambda index=index: index for index in needs]
         assert kept.first_index() == first
+
+
+def test_log_is_kept_for_a_far_member_only_while_it_advances():
+    log, matches, now_s = Segments([Segment(10 * number + 1, 100) for number in range(9)]), {2: 0, 3: 75}, [0.0]
+    members = AdvancingMembers(LogRetention(log, 0), 200, lambda: matches, lambda: now_s[0])
+    assert members.first_index() is None
+    for match in range(5, 70, 5):
+        matches[2] = match
+        members.tick()
+        now_s[0] += MAX_STANDSTILL_S - 1
+        assert members.first_index() == match + 1
+    now_s[0] += 2
+    assert members.first_index() is None
+    matches[3] = 78  # it stops there, and the log goes on
+    log.segments += [Segment(first, 100) for first in (91, 101, 111)]
+    assert members.first_index() is None

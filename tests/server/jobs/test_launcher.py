@@ -163,6 +163,28 @@ async def test_stalled_worker_fails_and_its_source_is_blamed(workers, request_ty
     assert "600 seconds" in str(error) and error.is_of_source
 
 
+BUSY_STEP = """
+global lines
+import time
+from rewinddb.server.jobs import activity
+activity.INTERVAL_S, lines = 0.001, []
+activity.report_activity_regularly(lambda message: (send(**message), lines.append(message)))
+while not lines:
+    open("/dev/zero", "rb").read(1 << 20)
+time.sleep(0.05)
+done(len(lines))
+"""
+
+
+@needs_linux("/proc/self/io")
+@pytest.mark.slow
+@pytest_twisted.ensureDeferred
+async def test_silent_worker_is_heard_from_only_while_it_moves_data(workers):
+    events = []
+    assert await workers.start(Spawned(BUSY_STEP), events.append).done in (1, 2)
+    assert [type(event) for event in events] == [Started]
+
+
 @pytest_twisted.ensureDeferred
 async def test_worker_killed_before_it_starts_does_nothing(workers, tmp_path):
     worker = workers.start(Spawned(f"open({str(tmp_path / 'done')!r}, 'w')"))

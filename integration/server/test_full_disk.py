@@ -1,0 +1,148 @@
+"""A table fills the disk, and the operator follows "The disk is full" in the troubleshooting page."""
+
+import os
+import threading
+from contextlib import closing, contextmanager
+from itertools import count
+
+import pytest
+from rethinkdb import errors, r
+
+from integration.kit.clusters import Cluster
+from integration.kit.vaults import add_vault, done, restored_server, shipped
+from integration.kit.waiting import wait_until
+from rewinddb.server.data.disk_space import reserved_bytes
+
+pytestmark = [pytest.mark.not_deployed("it needs disks of its own"), pytest.mark.needs("mounts")]
+
+DISK_MIB = 160
+BATCH_BYTES = 400_000
+EVENTS, ORDERS = r.table("events"), r.table("orders")
+FULL_DISKS = r.db("rethinkdb").table("current_issues").filter({"type": "disk_full"})
+
+
+def text(rng, size):
+    return rng.randbytes(size // 2).hex()
+
+
+def appended_rows(conn, rng):
+    size = rng.choice((5000, 50_000))
+    for batch in count():
+        yield EVENTS.insert([{"id": [batch, at], "text": text(rng, size)} for at in range(BATCH_BYTES // size)])
+
+
+def indexed_rows(conn, rng):
+    """With random keys, each compaction rewrites files of all levels."""
+    EVENTS.index_create("key").run(conn)
+    while True:
+        yield EVENTS.insert([{"key": text(rng, 400), "text": text(rng, 3600)} for _ in range(BATCH_BYTES // 4000)])
+
+
+def growing_rows(conn, rng):
+    for batch in count():
+        size = 1000 + 200 * batch
+        rows = [{"id": rng.randrange(4000), "text": text(rng, size)} for _ in range(BATCH_BYTES // size)]
+        yield EVENTS.insert(rows, conflict="replace")
+
+
+def index_build(conn, rng):
+    """Index entries take space without any log."""
+    for _ in range(25):
+        yield EVENTS.insert([{"text": text(rng, 800)} for _ in range(BATCH_BYTES // 800)])
+    for number in range(10):
+        parts = r.range(8).coerce_to("array")
+        EVENTS.index_create(f"i{number}", lambda row: parts.map(lambda at: row["text"].slice(at)), multi=True).run(conn)  # noqa: B023
+    wait_until(lambda: FULL_DISKS.count().run(conn), "a full disk")
+    yield from appended_rows(conn, rng)
+
+
+@contextmanager
+def least_free_bytes(members):
+    """Yields a list whose only item is the least free space that any of the disks has had."""
+    least, is_over = [DISK_MIB << 20], threading.Event()
+
+    def watch():
+        while not is_over.wait(0.01):
+            disks = [os.statvfs(member.disk.visible(member.disk.folder)) for member in members]
+            least[0] = min(least[0], *(disk.f_bavail * disk.f_frsize for disk in disks))
+
+    thread = threading.Thread(target=watch)
+    thread.start()
+    try:
+        yield least
+    finally:
+        is_over.set()
+        thread.join()
+
+
+def fill(conn, rng, writes):
+    """Writes until the disk stays full. Returns the acknowledged orders, which take up to a quarter of the bytes."""
+    orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // 3)), 0
+    for write in writes:
+        order = {"id": text(rng, 16), "text": text(rng, order_bytes)}
+        try:
+            assert not write.run(conn, durability=rng.choice(("hard", "soft")))["errors"]
+            assert ORDERS.insert(order).run(conn)["inserted"] == 1
+        except errors.ReqlOpFailedError as error:
+            assert "is full" in error.message and "drop a table" in error.message
+            if (refusals := refusals + 1) == 6:
+                return orders
+            threading.Event().wait(0.5)
+        else:
+            orders[order["id"]], refusals = order, 0
+    raise AssertionError("the disk took everything")
+
+
+def stored_orders(conn, **options):
+    return {row["id"]: row for row in ORDERS.run(conn, **options)}
+
+
+@pytest.mark.parametrize(
+    ("way", "size", "has_vault"),
+    [
+        (appended_rows, 3, False),
+        (indexed_rows, 1, True),
+        *(
+            pytest.param(*case, marks=pytest.mark.extended)
+            for case in (
+                (appended_rows, 1, False),
+                (appended_rows, 1, True),
+                (indexed_rows, 3, True),
+                (growing_rows, 1, False),
+                (growing_rows, 3, True),
+                (index_build, 1, False),
+                (index_build, 1, True),
+            )
+        ),
+    ],
+)
+def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
+    with closing(Cluster(tmp_path, disk_megabytes=DISK_MIB, is_proxied=False)) as cluster:
+        members = [cluster.add() for _ in range(size)]
+        wait_until(lambda: all(row["role"] == "voter" for row in cluster.rows()), "voters")
+        conn = rng.choice(members).connect()
+        r.expr(["events", "orders"]).for_each(lambda name: r.table_create(name)).run(conn)
+        if has_vault:
+            add_vault(conn, (tmp_path / "vault").as_uri())
+            done(conn, "backups")
+        with least_free_bytes(members) as least:
+            orders = fill(conn, rng, way(conn, rng))
+        assert least[0] > reserved_bytes(DISK_MIB << 20) // (2 if size == 1 else 8)  # a follower cannot refuse writes
+
+        assert r.table_drop("events").run(conn)["tables_dropped"] == 1
+        for member in members:
+            wait_until(lambda: member.disk.free_bytes > (DISK_MIB << 20) // 4, "free space")  # noqa: B023
+        wait_until(lambda: not FULL_DISKS.count().run(conn), "the end of the issues")
+        orders["last"] = {"id": "last"}
+        wait_until(lambda: ORDERS.insert(orders["last"]).run(conn)["inserted"], tolerate=errors.ReqlOpFailedError)
+
+        if has_vault:
+            done(conn, "backups")  # the archiver may have been further behind than the disk allowed
+            shipped(conn)
+            with restored_server(tmp_path / "vault", tmp_path / "restored") as restored:
+                assert stored_orders(restored) == orders
+        for member in members:
+            with member.connect() as own:
+                wait_until(lambda: stored_orders(own, read_mode="outdated") == orders, "all orders")
+        members[0].kill()
+        assert stored_orders(members[0].start().connect()) == orders
