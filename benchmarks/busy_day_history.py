@@ -32,6 +32,7 @@ from rewinddb.model.effect import PUT_ROW, Effect, encode
 from rewinddb.model.effect_types import DeleteRow, DropTable
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
+from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms whose field names a text shows)
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_text import query_text
 from rewinddb.storage.engine import WriteSet
@@ -197,4 +198,6 @@ def _orm_origin(rng: random.Random, table: str) -> tuple[int, str]:
 
 @cache
 def _update_text(table: str, fields: tuple[str, ...]) -> str:
-    return query_text([Term.UPDATE, [[Term.GET, [[Term.TABLE, [table]], 1]], dict.fromkeys(fields, 1)]])
+    text = query_text([Term.UPDATE, [[Term.GET, [[Term.TABLE, [table]], 1]], dict.fromkeys(fields, 1)]])
+    assert fields[0] in text, text
+    return text

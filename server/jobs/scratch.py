@@ -3,7 +3,7 @@
 Invariant: a job fails before its scratch files make the server refuse writes. The file system does the accounting, so
 jobs in different processes need not know of each other.
 
-A job that knows its size calls `require_room` first. One that writes its own files calls it as they grow. The others
+A job that knows its size calls `require_room` first. One that writes its own files checks as they grow. The others
 leave their files to the storage engine, and `ScratchGuard` checks them whenever the worker reports progress.
 """
 
@@ -34,17 +34,24 @@ def has_room(folder: Path | None, size: int, used: int = 0) -> bool:
     return size < spare_bytes(existing) or size + used <= disk_usage(existing)[0] // SMALL_DIVISOR
 
 
-def require_room(folder: Path | None, task: str, size: int, used: int = 0) -> None:
-    """Raises NoScratchSpace unless `has_room`. `task` is the subject of the message."""
+def require_room(folder: Path | None, task: str, size: int) -> None:
+    """Raises NoScratchSpace unless a job of about this size fits. `task` is the subject of the message."""
+    if not has_room(folder, size):
+        raise shortage(folder, task, f"about {format_size(size)}")
+
+
+def require_more_room(folder: Path | None, task: str, size: int, used: int) -> None:
+    """Like `require_room`, for a file of unknown final size that has `used` bytes, beside the job's other files."""
     if not has_room(folder, size, used):
-        raise shortage(folder, task, size + used, used)
+        used += 0 if folder is None else _own_bytes(folder)
+        raise shortage(folder, task, f"more than {format_size(used + size)}", used)
 
 
-def shortage(folder: Path | None, task: str, needed: int, used: int = 0) -> NoScratchSpace:
+def shortage(folder: Path | None, task: str, needed: str, used: int = 0) -> NoScratchSpace:
     """Returns the error for a job that needs this much in all, and that will free the `used` bytes."""
     existing = _existing(folder)
     return NoScratchSpace(
-        f"{task} needs about {format_size(needed)} of scratch space, but the disk of {existing} can spare only "
+        f"{task} needs {needed} of scratch space, but the disk of {existing} can spare only "
         f"{format_size(spare_bytes(existing, used))}.",
         FREE_SPACE_HINT,
     )
@@ -69,7 +76,10 @@ class ScratchGuard:
     def check(self, done: int, total: int) -> None:
         """`done` of `total` is the progress of the phase that is writing, from which its need is extrapolated."""
         if not spare_bytes(_existing(self._folder)) and not has_room(self._folder, 0, used := _own_bytes(self._folder)):
-            raise shortage(self._folder, "The job", used * max(total, done) // done if done else used, used)
+            needed = (
+                f"about {format_size(used * total // done)}" if 0 < done < total else f"more than {format_size(used)}"
+            )
+            raise shortage(self._folder, "The job", needed, used)
 
 
 def usage_without_scratch(data_dir: Path, low_bytes: int) -> tuple[int, int]:

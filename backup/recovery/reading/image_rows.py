@@ -25,6 +25,7 @@ from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.packed_rows import encode_rows
+from rewinddb.server.jobs.scratch import has_room
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checking import open_checked
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -101,7 +102,9 @@ class VaultRows(ImageRows):
         if tables is not None:  # a short-lived scratch copy
             requested = {(table.table_id, table.uuid) for table in tables}
             images = tuple(image for image in images if (image.table_id, image.uuid) in requested)
-            settings, is_packed, workers = SCRATCH_SETTINGS, False, spare_worker_count()
+            # Workers write hundreds of megabytes between two reports, at which the scratch space is checked.
+            surely_fits = has_room(folder, sum(image.row_bytes for image in images))
+            settings, is_packed, workers = SCRATCH_SETTINGS, False, spare_worker_count() if surely_fits else 0
         load = BulkLoad(folder, settings, is_packed)
         try:
             ImageLoader(self._vault, workers, settings, is_packed).load(images, load, progress)

@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 import zstandard
 
+from rewinddb.model.formatting import format_size
 from rewinddb.server.jobs.scratch import has_room, shortage
 
 MEMORY_BYTES: Final = 64 << 20
@@ -76,7 +77,7 @@ class KeySorter:
                 self._file_bytes -= 0 if self._is_out_of_room else file.stat().st_size
                 file.unlink()
         if self._is_out_of_room:
-            raise shortage(self._folder, "Sorting the written rows", self._file_bytes)
+            raise shortage(self._folder, "Sorting the written rows", f"about {format_size(self._file_bytes)}")
         self._items.sort()
         frames = (self._counting(frames) for frames in (*map(_read_frames, self._files), _frames(self._items)))
         for (table_id, key), items in groupby(merge(*map(chain.from_iterable, frames)), itemgetter(0, 1)):

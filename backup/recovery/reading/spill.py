@@ -12,7 +12,7 @@ from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size
-from rewinddb.server.jobs.scratch import require_room
+from rewinddb.server.jobs.scratch import require_more_room
 
 MEMORY_BYTES: Final = 8 << 20
 CHECKED_BYTES: Final = 1 << 20  # written between two checks of the disk
@@ -37,7 +37,7 @@ class SpilledBytes:
         if (size := self.size + len(content)) > self._allowed:
             on_disk = self.size if self.size > MEMORY_BYTES else 0
             self._allowed = size + CHECKED_BYTES
-            require_room(self._folder, "The next step of the job", self._allowed - on_disk, on_disk)
+            require_more_room(self._folder, "The job", self._allowed - on_disk, on_disk)
         self._file.seek(self.size)
         self._file.write(content)
         self.size += len(content)

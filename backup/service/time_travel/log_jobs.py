@@ -12,7 +12,7 @@ from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import LogGap
 from rewinddb.server.jobs.pipe import SimplePipe
-from rewinddb.server.jobs.scratch import require_room
+from rewinddb.server.jobs.scratch import require_more_room
 
 BLOCK_BYTES: Final = 64 << 10
 ENTRY_BYTES: Final = 32  # counted for each entry, besides its payload
@@ -58,7 +58,7 @@ def copy_log(request: CopyLog, pipe: SimplePipe) -> CopiedLog:
                 if file.tell() >= request.max_bytes:
                     return CopiedLog(blocks[::-1], is_exhausted=True)
                 content = msgspec.msgpack.encode([entry.payload for entry in entries])
-                require_room(request.file, "The copy of a predecessor's log", len(content), file.tell())
+                require_more_room(request.file, "The copy of a predecessor's log", len(content), file.tell())
                 blocks.append(LogBlock(entries[0].log_index, file.tell(), file.write(content)))
             last = first - 1
     return CopiedLog(blocks[::-1], last not in log.ranges)

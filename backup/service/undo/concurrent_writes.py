@@ -17,7 +17,7 @@ from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
 from rewinddb.reql.context.env import RetainedLog
-from rewinddb.server.jobs.scratch import require_room
+from rewinddb.server.jobs.scratch import require_more_room
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
@@ -100,7 +100,7 @@ class ConcurrentWrites:
         if rows:
             values, db = [(*name, msgspec.msgpack.encode(written)) for name, written in rows.items()], self._open()
             size = sum(len(written) for _, _, written in values)
-            require_room(self._file, "Tracking the writes during the undo", size, self._file.stat().st_size)
+            require_more_room(self._file, "Tracking the writes during the undo", size, self._file.stat().st_size)
             db.executemany("REPLACE INTO rows VALUES (?, ?, ?)", values)
 
     def _get(self, table_id: int, key: bytes) -> _Written | None:

@@ -20,7 +20,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.env import Env
-from rewinddb.server.jobs.scratch import require_room, suggesting_cheaper_way
+from rewinddb.server.jobs.scratch import require_more_room, suggesting_cheaper_way
 from rewinddb.server.system_tables import Row, SystemTable
 
 KEEP_S: Final = 3600.0
@@ -46,7 +46,7 @@ class ConflictFile:
             self.tables.add(table_uuid)
             lines = b"".join(d.dumps(to_builtins(conflict)) + b"\n" for conflict in conflicts)
             with self.path.open("ab") as handle, suggesting_cheaper_way("An undo without `--conflicts` needs no list."):
-                require_room(self.path, "The list of the conflicts so far", len(lines), handle.tell())
+                require_more_room(self.path, "The list of conflicts", len(lines), handle.tell())
                 handle.write(lines)
 
     def page(self, offset: int) -> ConflictPage:
