@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 import numpy as np
 
 from rewinddb.backup.recovery.queries.large_writes import MIN_ROWS
-from rewinddb.backup.recovery.queries.write_variants import MAX_TEXTS, Statement, StatementVariants, statement_of
+from rewinddb.backup.recovery.queries.write_variants import (
+    BURST_QUERIES,
+    MAX_TEXTS,
+    WINDOW_QUERIES,
+    Statement,
+    StatementVariants,
+    statement_of,
+)
 from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns, differs, query_number, renumbered
 
 SumRows = Callable[[Column], Mapping[int, Sequence[int]]]
@@ -45,11 +52,24 @@ def absorb_records(
         is_first = first_entry[at] == columns.log_index[at]
         statement.count(int(is_first.sum()), int(columns.time_ms[at].max()), sum_rows(columns.pattern[at]))
         is_small = is_first & (shown[at] < MIN_ROWS)
-        statement.add_small(map(names.texts.__getitem__, columns.text[at[is_small]].tolist()))
+        statement.add_small(
+            map(names.texts.__getitem__, _without_even_windows(columns.text[at[is_small]], statement.window_room))
+        )
         for text, rows in zip(columns.text[at[~is_small]].tolist(), shown[at[~is_small]].tolist(), strict=True):
             statement.add_large(names.texts[text], rows)
         is_absorbed[at] = columns.query[at] != query_number(statement.example)
     return is_absorbed, begun
+
+
+def _without_even_windows(texts: Column, room: int) -> list[int]:
+    """Leaves out the whole windows in which no text has a burst. The first `room` texts belong to an earlier window."""
+    count = max(len(texts) - room, 0) // WINDOW_QUERIES
+    end = room + count * WINDOW_QUERIES
+    windows = texts[room:end].reshape(count, WINDOW_QUERIES)
+    ordered = np.sort(windows, kind="stable")
+    has_burst = (ordered[:, BURST_QUERIES - 1 :] == ordered[:, : WINDOW_QUERIES - BURST_QUERIES + 1]).any(axis=1)
+    kept: list[int] = np.concatenate((texts[:room], windows[has_burst].ravel(), texts[end:])).tolist()
+    return kept
 
 
 def _from_example(variants: StatementVariants, statement: Statement, columns: QueryColumns, at: Column) -> Column:

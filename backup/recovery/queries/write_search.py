@@ -263,6 +263,8 @@ class WriteSearch:
                 on_records=self._process_records,
                 keys=() if self._filter.key is None else (self._filter.key,),
                 has_table=self._is_named,
+                users=None if self._filter.user is None else (self._filter.user, ""),
+                needs_all_times=True,
                 progress=lambda log_index: progress("log", log_index - first, last - first),
             ).read(span.base.log_index + 1, span.last_index)
             scan = QueryScan(span.base, entries, self._origins, self._corrections, describe_changes=True)

@@ -75,6 +75,11 @@ class Statement:
         for table_id, counts in rows.items():
             self.tables[table_id] = total_rows([counts, self.tables.get(table_id, (0, 0, 0))])
 
+    @property
+    def window_room(self) -> int:
+        """The number of small queries that complete the current window."""
+        return -len(self._window) % WINDOW_QUERIES
+
     def add_small(self, texts: Iterable[str]) -> None:
         """Looks for loops among small queries, which must arrive in log order."""
         window = self._window

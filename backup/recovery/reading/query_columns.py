@@ -6,7 +6,7 @@ Import this module only when there are summaries to read: NumPy costs a process 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, count, groupby
 from typing import Any, Final, NamedTuple
@@ -239,11 +239,12 @@ def decode_summaries(
     corrections: Sequence[SkewedRange],
     *,
     with_queries: bool,
+    users: Collection[str] | None = None,
 ) -> QueryColumns:
     """Decodes consecutive runs, each given as its first entry, its summary, and all summaries of its file.
 
-    Unless `with_queries`, returns only the records that stand for entries, which costs much less. Raises ValueError or
-    LookupError if a run is malformed.
+    Unless `with_queries`, returns only the records that stand for entries, which costs much less. With `users`, the
+    records of others may lack their texts. Raises ValueError or LookupError if a run is malformed.
     """
     index_steps, time_steps, client, pattern, age, first_position, text = _fields([summary for _, summary, _ in runs])
     counts = [summary.count for _, summary, _ in runs]
@@ -259,7 +260,7 @@ def decode_summaries(
         names = OriginNames({("", ""): 0}, {"": 0})
         return QueryColumns(log_index[at], time_ms[at], zeros, zeros > 0, zeros, zeros, pattern[at], names, empty)
 
-    names, patterns = _join_dictionaries(runs, client, text, pattern)
+    names, patterns = _join_dictionaries(runs, client, text, pattern, users)
     rows = np.array([one.rows() for one in patterns]).take(pattern)
     rows_before = rows.cumsum() - rows
     query = log_index << POSITION_BITS | rows_before - np.maximum.accumulate(rows_before * differs(log_index))
@@ -294,7 +295,11 @@ def _running_totals(steps: Column, starts: Sequence[int], counts: Sequence[int])
 
 
 def _join_dictionaries(
-    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]], client: Column, text: Column, pattern: Column
+    runs: Sequence[tuple[int, QuerySummary, Sequence[QuerySummary]]],
+    client: Column,
+    text: Column,
+    pattern: Column,
+    users: Collection[str] | None,
 ) -> tuple[OriginNames, list[Pattern]]:
     """Returns the clients, texts and patterns of all files, and renumbers the three columns accordingly."""
     clients, texts = defaultdict[tuple[str, str], int](count().__next__), defaultdict[str, int](count().__next__)
@@ -306,9 +311,13 @@ def _join_dictionaries(
         defined = [one for summary in file for one in summary.patterns]
         if file[0].packed_texts is None:
             text[at] = np.take([*[0] * FIRST_PATTERN, *(one[0] for one in defined)], pattern[at])
-        own_clients, own_texts = chain(*(one.clients for one in file)), chain(*(one.defined_texts() for one in file))
+        own_clients = [one for summary in file for one in summary.clients]
+        if users is None or any(user in users for user, _ in own_clients):
+            own_texts = chain(*(summary.defined_texts() for summary in file))
+            text[at] = np.take(list(map(texts.__getitem__, own_texts)) or [no_text], text[at])
+        else:
+            text[at] = no_text
         client[at] = np.take(list(map(clients.__getitem__, own_clients)) or [no_client], client[at])
-        text[at] = np.take(list(map(texts.__getitem__, own_texts)) or [no_text], text[at])
         numbers = list(range(FIRST_PATTERN))
         for _, new, *items in defined:
             found = Pattern(new, tuple(zip(items[::3], items[1::3], items[2::3], strict=True)))

@@ -51,6 +51,7 @@ class SummaryReader:
         needs: marks the records whose entries are needed.
         keys: the entries that write these keys are needed too, in the tables that `has_table` accepts.
         users: if given, the records of other users may be left out.
+        needs_all_times: those records may only lack their texts.
         progress: receives the log index that has been reached.
     """
 
@@ -63,6 +64,7 @@ class SummaryReader:
     keys: Collection[bytes] = ()
     has_table: Callable[[int], bool] = lambda table_id: True
     users: Collection[str] | None = None
+    needs_all_times: bool = False
 
     def read(self, first: int, last: int) -> Iterator[LogEntry]:
         """Raises the errors of `Log.read`."""
@@ -105,10 +107,10 @@ class SummaryReader:
 
         files = {id(run.file): run.file for run in runs}.values()
         users = {user for file in files for summary in file for user, _ in summary.clients}
-        with_queries = self.users is None or not users.isdisjoint(self.users)
+        with_queries = self.users is None or self.needs_all_times or not users.isdisjoint(self.users)
         parts = [(run.filter.first_index, run.summary, run.file) for run in runs]
         try:
-            return decode_summaries(parts, self.corrections, with_queries=with_queries)
+            return decode_summaries(parts, self.corrections, with_queries=with_queries, users=self.users)
         except MALFORMED as error:
             logger.warning("the query summaries from entry %d are invalid: %r", runs[0].filter.first_index, error)
             return None

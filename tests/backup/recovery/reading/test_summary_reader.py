@@ -56,8 +56,8 @@ def test_answers_are_those_of_a_full_scan(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(write_series, "FIRST_RECORDS", 10)
     monkeypatch.setattr(query_summaries, "MAX_PATTERNS", rng.choice((30, 8192, 8192)))
     for module in (write_variants, variant_records):
-        monkeypatch.setattr(module, "MAX_TEXTS", 4)
-    monkeypatch.setattr(write_variants, "BURST_QUERIES", 8)
+        for name, value in (("MAX_TEXTS", 4), ("WINDOW_QUERIES", 5), ("BURST_QUERIES", 4)):
+            monkeypatch.setattr(module, name, value)
     expected = list(past.answers(source, seed, 4))
 
     def compare() -> None:
