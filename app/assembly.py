@@ -392,8 +392,10 @@ class Assembly:
             monotonic_seconds,
             compacting,
             is_short=lambda: self.space.is_short,
+            free_bytes=lambda: self.space.free_bytes,
             reopen_without=None if self.inherited.is_branch else self.features.integrity.reopen_without,
         )
+        self.space.required_by_drop = lambda: self._dropped_space.required_bytes
 
     def _create_monitoring(self, context: ServerContext) -> None:
         readers, in_readers = self.readers, ReaderQueries(self.readers.running, self.fibers)

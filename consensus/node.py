@@ -139,6 +139,7 @@ class Node:
         self._is_retry_due = False
         self.is_installing = False  # a snapshot is replacing the data
         self.is_paused: bool = False  # it votes and appends, but neither applies nor releases the log
+        self._pause_reason = PAUSED
         self.damage: StorageDamaged | None = None  # has ended all applying to the present rows
         self._on_damage = on_damage or self.fail
         self._refill: Snapshot | None = None  # received, and waiting for the log to reach it
@@ -367,7 +368,7 @@ class Node:
 
     def _not_running_error(self) -> RewindError:
         if self.is_paused and self._is_running:
-            return NotLeader(PAUSED)
+            return NotLeader(self._pause_reason)
         return self.failed or NotLeader(f"This member is {'shutting down' if self._is_running else 'not running'}.")
 
     # -- the loop
@@ -388,8 +389,8 @@ class Node:
         self.core.tick()
         self.follower_reads.tick()
         if self.is_paused:
-            self.fail_waiters(self.core.raft_term, PAUSED)
-            self.fail_reads(PAUSED)
+            self.fail_waiters(self.core.raft_term, self._pause_reason)
+            self.fail_reads(self._pause_reason)
         if self._refill is not None:
             self._try_refill(self._refill)
 
@@ -589,8 +590,8 @@ class Node:
             self.pause_applying()
             self._on_damage(error)
 
-    def pause_applying(self) -> None:
-        self.is_paused, self._is_open = True, False
+    def pause_applying(self, reason: str = PAUSED) -> None:
+        self.is_paused, self._is_open, self._pause_reason = True, False, reason
 
     def resume_applying(self) -> None:
         """Has no effect if applying has failed, or while the rows are being replaced."""

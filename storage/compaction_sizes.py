@@ -22,6 +22,7 @@ FILES_IN_ROOM: Final = 64
 GROWTH_FACTOR: Final = 4  # files grow again only by this much, since the free space swings with the log
 AMPLE_ROOM_BYTES: Final = 16 << 30  # more than any compaction takes
 ROOM_FACTOR: Final = 1.5  # writes also take space while a compaction runs
+STALL_FACTOR: Final = 4  # with less room than this multiple of its input, they wait for it
 
 Ranges = Sequence[tuple[bytes, bytes]]
 """Key ranges, each [low, high)."""

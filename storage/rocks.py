@@ -66,6 +66,7 @@ from rewinddb.storage.compaction_sizes import (
     AMPLE_ROOM_BYTES,
     MAX_FILE_BYTES,
     ROOM_FACTOR,
+    STALL_FACTOR,
     file_bytes_for,
     next_compaction_bytes,
     size_options,
@@ -858,10 +859,14 @@ class RocksEngine(RocksReader):
             self._apply_options()
 
     def _is_compaction_short_of_room(self) -> bool:
-        """Whether further writes could push a running compaction, which cannot be stopped, into the reserve."""
-        if self._has_room or self._compacting.locked() or not self.sizes()["running_compactions"]:
+        """Whether writes must wait for a running compaction.
+
+        They could push it into the reserve, or add so many files that the next one would never fit.
+        """
+        room = self.room_bytes()
+        if room >= AMPLE_ROOM_BYTES or room >= STALL_FACTOR * self._next_compaction_bytes():
             return False
-        return self.room_bytes() < self._next_compaction_bytes()
+        return not self._compacting.locked() and self.sizes()["running_compactions"] > 0
 
     def _next_compaction_bytes(self) -> int:
         version = self._db.property_int_value(VERSION_PROPERTY)

@@ -34,9 +34,9 @@ class RecoveryWindow(msgspec.Struct, frozen=True):
     less: dict[str, int | None] = {}
 
     def covers(self, name: str, time_ms: int) -> bool:
-        """Whether a table, or a database, can be recovered as it was at a time."""
+        """Whether a table, or a database, can be recovered as it was before a write at this time."""
         since_ms = self.less.get(name, self.since_ms)
-        return since_ms is not None and since_ms <= time_ms
+        return since_ms is not None and since_ms < time_ms
 
 
 def compute_recovery_window(

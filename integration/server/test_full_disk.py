@@ -1,6 +1,7 @@
 """A table fills the disk, and the operator follows "The disk is full" in the troubleshooting page."""
 
 import os
+import re
 import threading
 from contextlib import closing, contextmanager
 from itertools import count
@@ -11,6 +12,7 @@ from rethinkdb import errors, r
 from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault, done, restored_server, shipped
 from integration.kit.waiting import wait_until
+from rewinddb.backup.service import kept_tables
 from rewinddb.server.data.disk_space import reserved_bytes
 
 pytestmark = [pytest.mark.not_deployed("it needs disks of its own"), pytest.mark.needs("mounts")]
@@ -53,6 +55,15 @@ def index_build(conn, rng):
         parts = r.range(8).coerce_to("array")
         EVENTS.index_create(f"i{number}", lambda row: parts.map(lambda at: row["text"].slice(at)), multi=True).run(conn)  # noqa: B023
     wait_until(lambda: FULL_DISKS.count().run(conn), "a full disk")
+    yield from appended_rows(conn, rng)
+
+
+def after_a_large_drop(conn, rng):
+    """The server keeps the rows of that table for an undrop, until it needs their space."""
+    r.table_create("old").run(conn)
+    for _ in range(kept_tables.MIN_BYTES // BATCH_BYTES + 5):
+        yield r.table("old").insert([{"text": text(rng, BATCH_BYTES // 8)} for _ in range(8)])
+    r.table_drop("old").run(conn)
     yield from appended_rows(conn, rng)
 
 
@@ -112,6 +123,8 @@ def stored_orders(conn, **options):
                 (growing_rows, 3, True),
                 (index_build, 1, False),
                 (index_build, 1, True),
+                (after_a_large_drop, 1, False),
+                (after_a_large_drop, 3, True),
             )
         ),
     ],
@@ -141,6 +154,8 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
             shipped(conn)
             with restored_server(tmp_path / "vault", tmp_path / "restored") as restored:
                 assert stored_orders(restored) == orders
+        report = wait_until(lambda: re.search("dropped the table test.events.*", cluster.output()), "the report")[0]
+        assert has_vault or "cannot be repaired" in report
         for member in members:
             with member.connect() as own:
                 wait_until(lambda: stored_orders(own, read_mode="outdated") == orders, "all orders")

@@ -142,6 +142,7 @@ class DiskSpaceMonitor:
         is_short: Writes are refused.
         is_tight: Also true while history is being deleted, and writes may use the reserve. Background work waits.
         on_change: Called when a shortage begins or ends.
+        required_by_drop: Like `required_bytes`, for the compaction of a dropped table.
         full_quorum: Returns the names of the members with a full disk, if no write can be committed without one.
     """
 
@@ -159,6 +160,7 @@ class DiskSpaceMonitor:
     ) -> None:
         self.on_change: Callable[[], object] = lambda: None
         self.full_quorum: Callable[[], Sequence[str]] = lambda: ()
+        self.required_by_drop: Callable[[], int] = lambda: 0
         self._rows = machine
         self._soon = soon
         self._is_scheduled = False
@@ -261,9 +263,10 @@ class DiskSpaceMonitor:
                 self._store.roll()
 
     def _make_room(self) -> None:
-        """Gives up history and log for a snapshot that does not fit, but only if it fits without them."""
-        missing, was_making_room = self._required_bytes() - self.free_bytes, self._is_making_room
-        self._is_making_room = missing > 0 and not self._node.is_leader and missing <= self._expendable_bytes()
+        """Gives up history and log for a snapshot or a drop that does not fit, but only if it fits without them."""
+        required = max(0 if self._node.is_leader else self._required_bytes(), self.required_by_drop())
+        missing, was_making_room = required - self.free_bytes, self._is_making_room
+        self._is_making_room = missing > 0 and missing <= self._expendable_bytes()
         if self._is_making_room:
             self._history.reclaim()
             if not was_making_room:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
+from math import inf, isinf
 from typing import Any, Final, cast
 
 from twisted.internet.defer import Deferred
@@ -29,6 +30,8 @@ log = logging.getLogger("rewinddb.storage")
 DELAY_S: Final = 5.0  # after a drop, so that the drops of one script share a compaction
 INTERVAL_S: Final = 60.0  # between compactions, each of which also rewrites the neighbors' files
 RETRY_S: Final = 5.0
+ESTIMATE_FACTOR: Final = 1.25  # sampling compresses rows better than the engine does
+URGENT_ROOM_BYTES: Final = 256 << 20  # with less, writes could fill the disk during those waits
 MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
 
 
@@ -37,8 +40,12 @@ class DroppedSpaceCollector:
 
     Args:
         in_thread: Runs a blocking call.
-        is_short: Returns whether writes are refused for lack of space. Nothing is postponed then.
+        is_short: Returns whether writes are refused for lack of space.
+        free_bytes: Returns the free space, including the reserve.
         reopen_without: Reopens the engine without the files that lie within some ranges. None on a branch.
+
+    Attributes:
+        required_bytes: The free space for which a compaction is waiting to end a shortage, or 0.
     """
 
     def __init__(
@@ -47,15 +54,19 @@ class DroppedSpaceCollector:
         seconds: MonotonicClock,
         in_thread: Callable[[Callable[[], None]], Deferred[Any]],
         is_short: Callable[[], bool] = lambda: False,
+        free_bytes: Callable[[], float] = lambda: inf,
         reopen_without: Callable[[Ranges], Awaitable[None]] | None = None,
     ) -> None:
         self._machine = machine
         self._seconds = seconds
         self._in_thread = in_thread
         self._is_short = is_short
+        self._free_bytes = free_bytes
         self._reopen_without = reopen_without
         self._engine: RocksEngine | None = None  # the engine whose files were last examined
         self._dead: set[bytes] = set()  # the prefixes that remain to be freed
+        self._ends_shortage = False  # the disk has been full meanwhile, so their compaction may use the reserve
+        self.required_bytes = 0
         self._has_failed = False  # a compaction of these has not fit
         self._due_s: float | None = None
         self._compacted_s = -INTERVAL_S
@@ -70,10 +81,11 @@ class DroppedSpaceCollector:
             return
         if not engine.allows_compactions:  # one that met damage would stop all writes
             return
-        if now_s >= self._due_s or self._is_short():
+        if now_s >= self._due_s or self._is_short() or engine.room_bytes() < URGENT_ROOM_BYTES:
             self._due_s = None
             self._find_dead(engine)
             if self._dead:
+                self._ends_shortage |= self._is_short()
                 self._freeing.start(self._free, engine)
 
     def _find_dead(self, engine: RocksEngine) -> None:
@@ -92,31 +104,40 @@ class DroppedSpaceCollector:
         indexes = (index.index_id for table in tables.values() for index in table.indexes.values())
         return {*map(table_prefix, tables), *map(sindex_prefix, indexes)}
 
-    def _does_rest_fit(self, engine: RocksEngine) -> bool:
-        """Whether all live data fits once more. The sizes of the files do not show how much of them was dropped."""
+    def _live_bytes(self, engine: RocksEngine) -> float:
+        """Estimates the data that remains, since a file's size does not show how much of it was dropped."""
         rows: dict[bytes, int] = {}
         for table in self._machine.catalog.stored_tables.values():
             if any(index.definition.get("multi") for index in table.indexes.values()):
-                return False  # the number of its entries is unknown
+                return inf  # the number of its entries is unknown
             prefixes = (table_prefix(table.table_id), *(sindex_prefix(one.index_id) for one in table.indexes.values()))
             rows |= dict.fromkeys(prefixes, self._machine.store.stored_count(table.table_id))
-        return not self._has_failed and ROOM_FACTOR * estimate_live_bytes(engine, rows) <= engine.room_bytes()
+        return estimate_live_bytes(engine, rows)
 
     async def _free(self, engine: RocksEngine) -> None:
-        ranges, files = _ranges(self._dead, self._live_prefixes()), engine.files()
-        errors = engine.sizes()["background_errors"]
-        fits = freeing_bytes(files, engine.base_level, ranges) <= engine.room_bytes() or self._does_rest_fit(engine)
-        may_be_cancelled = errors and engine.room_bytes() < sum(file.size_bytes for file in files)
+        ranges, files, room = _ranges(self._dead, self._live_prefixes()), engine.files(), engine.room_bytes()
+        errors, file_bytes = engine.sizes()["background_errors"], sum(file.size_bytes for file in files)
+        needed = freeing_bytes(files, engine.base_level, ranges)
+        fits, may_be_cancelled = needed <= room, errors and room < file_bytes
         if self._has_failed and not fits:
             return
+        live_bytes = inf if fits else self._live_bytes(engine)
+        fits = fits or ROOM_FACTOR * live_bytes <= room
+        # What it writes at least, if all dropped data is in its input. Without an estimate, only an attempt shows it.
+        least_bytes = 0 if isinf(live_bytes) else int(ESTIMATE_FACTOR * max(0, needed - file_bytes + live_bytes))
+        may_use_reserve = self._ends_shortage and least_bytes < self._free_bytes()
         if self._reopen_without is not None and (may_be_cancelled or (not fits and files_within(files, ranges))):
             await self._reopen_without(ranges)
-        elif fits or self._is_short():  # then this is what the reserve is for
+        elif not fits and not may_use_reserve:
+            self.required_bytes = least_bytes if self._ends_shortage else 0
+            self._freeing.postpone(RETRY_S)
+        else:
             await self._in_thread(partial(engine.compact, ranges))
             self._compacted_s = self._seconds()
             self._has_failed = engine is self._machine.engine and engine.sizes()["background_errors"] > errors
+            self.required_bytes = 0
             if not self._has_failed:
-                self._dead.clear()
+                self._dead, self._ends_shortage = set(), False
 
 
 def _ranges(dead: set[bytes], live: Iterable[bytes]) -> list[tuple[bytes, bytes]]:

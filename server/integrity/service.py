@@ -243,7 +243,7 @@ class IntegrityService:
             raise Overloaded("The rows are being replaced.")
         before = server.directory.rows
         with self._reopening.running_here():
-            node.pause_applying()
+            node.pause_applying("This server is reopening its rows, to free the space of dropped tables.")
             try:
                 await node.flusher.flush()
                 if await reopen_rows(server, self._cluster.snapshots, self._ports.open_rows, dropped):

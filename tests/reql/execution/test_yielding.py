@@ -79,7 +79,7 @@ def test_large_query_yields_around_lifting(monkeypatch):
     assert steps[:3] == ["yield", "literals", "yield"]
 
 
-@pytest.mark.parametrize(("core_share", "batch_rows"), [(1, 10), (0.2, 50), (0, 125)])
+@pytest.mark.parametrize(("core_share", "batch_rows"), [(1, 10), (0.2, 30), (0, 125)])
 def test_slow_write_is_committed_in_smaller_batches(core_share, batch_rows):
     world = SmallWorld()
     world.run(r.db_create("d"))

@@ -7,7 +7,7 @@ import pytest
 from twisted.internet.defer import execute
 
 from rewinddb.model.effect import Kind
-from rewinddb.server.data.dropped_space import DELAY_S, INTERVAL_S, DroppedSpaceCollector
+from rewinddb.server.data.dropped_space import DELAY_S, INTERVAL_S, RETRY_S, DroppedSpaceCollector
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -106,7 +106,7 @@ def test_drop_that_cannot_be_compacted_within_the_free_space_waits_until_the_dis
     server.wait(INTERVAL_S)
     assert server.compactions == 0
     server.is_short = True
-    server.wait(0)
+    server.wait(RETRY_S)
     assert server.compactions == 1
 
 
