@@ -53,13 +53,13 @@ def selected_tables(catalog: Catalog, selection: Sequence[str]) -> list[Table]:
     return sorted({table.table_id: table for table in chosen}.values(), key=lambda table: table.table_id)
 
 
-def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool) -> list[Effect]:
-    """Returns the effects that recreate the catalog, limited to `tables` and their databases unless `everything`."""
+def selected_catalog(catalog: Catalog, tables: Sequence[Table], selection: Sequence[str]) -> list[Effect]:
+    """Returns the effects that recreate the catalog, limited by a selection to `tables` and their databases."""
     effects = creation_effects(catalog)
-    if everything:
+    if not selection:
         return effects
     ids = {table.table_id for table in tables}
-    databases = _databases_of(catalog, tables)
+    databases = _databases_of(catalog, tables, selection)
     selected = []
     for effect in effects:
         match named(effect):
@@ -71,9 +71,12 @@ def selected_catalog(catalog: Catalog, tables: Sequence[Table], everything: bool
     return selected
 
 
-def _databases_of(catalog: Catalog, tables: Sequence[Table]) -> set[str]:
-    """Returns the UUIDs of the tables' databases. A kept table returns into the one that has its database's name."""
-    names = set(map(catalog.database_name, tables))
+def _databases_of(catalog: Catalog, tables: Sequence[Table], selection: Sequence[str]) -> set[str]:
+    """Returns the UUIDs of the tables' databases, and of selected ones that have no table yet.
+
+    A kept table returns into the one that has its database's name.
+    """
+    names = {*map(catalog.database_name, tables), *selection}
     return {database.uuid for name, database in catalog.databases.items() if name in names}
 
 
@@ -87,9 +90,11 @@ def excluded_tables(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[in
     )
 
 
-def excluded_databases(catalog: Catalog, tables: Sequence[Table]) -> tuple[tuple[str, str], ...]:
-    """Returns the UUIDs and names of the databases that have none of `tables`."""
-    held = _databases_of(catalog, tables)
+def excluded_databases(
+    catalog: Catalog, tables: Sequence[Table], selection: Sequence[str]
+) -> tuple[tuple[str, str], ...]:
+    """Returns the UUIDs and names of the databases that are not selected and have none of `tables`."""
+    held = _databases_of(catalog, tables, selection)
     databases = catalog.databases.values()
     return tuple(sorted((one.uuid, one.name) for one in databases if one.uuid not in held and not is_scratch(one)))
 
@@ -158,12 +163,12 @@ def _store_blocks(
         ended_ms=request.time_ms + round((time.monotonic() - began_s) * 1000),
         server_version=request.server_version,
         selection=request.selection,
-        catalog=tuple(selected_catalog(image.catalog, tables, not request.selection)),
+        catalog=tuple(selected_catalog(image.catalog, tables, request.selection)),
         tables=tuple(sorted(images, key=lambda table: table.table_id)),
         parent=request.parent,
         next_id=image.catalog.next_id,
         left_out=excluded_tables(image.catalog, tables),
-        other_databases=excluded_databases(image.catalog, tables) if request.selection else (),
+        other_databases=excluded_databases(image.catalog, tables, request.selection) if request.selection else (),
         format=FORMAT if changes is None else INCREMENTAL_FORMAT,
         depends_on=None if changes is None else changes.parent.image,
         ancestors=() if changes is None else changes.parent.chain,

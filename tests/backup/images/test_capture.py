@@ -216,6 +216,7 @@ def test_gap_error_names_its_first_and_last_entry() -> None:
         ((), [1, 2, 3, 4], ["shop", "blog", "empty", SCRATCH_NAME]),
         (("shop",), [1, 3], ["shop"]),
         (("blog",), [2], ["blog"]),
+        (("empty",), [], ["empty"]),
         (("shop.a",), [3], ["shop"]),
         (("shop.a", "blog.a", "shop"), [1, 2, 3], ["shop", "blog"]),
     ],
@@ -232,7 +233,7 @@ def test_partial_backup_has_its_indexes_and_all_users(
     catalog.apply((int(Kind.PUT_SYSTEM), "users", "ann", {"id": "ann"}))
     tables = selected_tables(catalog, selection)
     assert [table.table_id for table in tables] == ids
-    for effect in selected_catalog(catalog, tables, not selection):
+    for effect in selected_catalog(catalog, tables, selection):
         kept.apply(effect)
     assert list(kept.databases) == databases and kept.documents("users") == {"ann": {"id": "ann"}}
     assert {at: list(table.indexes) for at, table in kept.tables.items()} == {at: ["by"] for at in ids}

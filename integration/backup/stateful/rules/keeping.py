@@ -10,7 +10,7 @@ from rethinkdb import r
 
 from integration.backup.stateful.machine import read_tables, reql_table, step
 from integration.backup.stateful.operations import KEYS, new_row
-from integration.backup.stateful.oracle import ADMIN, USERS, Query, Snapshot, require, require_equal
+from integration.backup.stateful.oracle import ADMIN, USERS, Origin, Query, Snapshot, require, require_equal
 from integration.backup.stateful.rules.erasure import ErasureRules
 from integration.backup.stateful.rules.restore import RestoreRules, undroppable
 from integration.backup.stateful.server import SYSTEM
@@ -150,6 +150,7 @@ class KeepingRules(ErasureRules, RestoreRules):
         self.server.job("restores", request | {"database": database, "as": {database: copy}})
         restored = {name.replace(copy, database): rows for name, rows in read_tables(self.server.run, [copy]).items()}
         self.server.run(r.db_drop(copy))
+        self.commit(Query(ADMIN, Origin.RESTORE, is_single=False))
         require_equal(restored, expected, "backup-incomplete", f"{database} from {backup.image}")
 
     def finish(self):

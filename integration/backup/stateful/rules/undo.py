@@ -172,7 +172,7 @@ class UndoRules(ClientRules):
         for line in self.list_writes({**(filters or {}), "each": True}):
             query = self.query_at(line["time"])
             if query.is_single:
-                require(query not in lines, "writes-listing", f"{query} is listed twice")
+                require(query not in lines, "writes-listing", f"{query} is listed as {lines.get(query)} and {line}")
                 lines[query] = line
         for query in undoable(self):
             writes = [write for write in query.writes if table in (None, write.table) and key in (None, write.key)]
