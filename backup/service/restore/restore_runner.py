@@ -193,19 +193,7 @@ class RestoreRunner:
         catalog, maybe_yield = ports.data.catalog, ports.fibers.maybe_yield
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
-        request = ReadTables(
-            source=source,
-            to=f"index:{row.log_index}" if row.into and not row.to.startswith("image:") else row.to,
-            skipped=row.remote_tables,
-            kept={table_id: kept.log_index for table_id, kept in revivable.items()},
-            names=[*row.databases, *row.tables],
-            image=row.image,
-            history=row.history,
-            keys=row.keys,
-            scratch=scratch if row.keys is None else None,
-            is_dry_run=row.dry_run,
-            min_staged_entries=index_builds.MIN_ENTRIES,
-        )
+        request = _read_request(row, source, scratch, revivable)
         progress = _RestoreProgress(job)
         self._staged = NOTHING_STAGED
 
@@ -479,3 +467,21 @@ def describe_restore(job: RestoreJob) -> LogEvent:
         event, details = "restore successful", f": {job.rows} rows in {job.seconds} s"
     fields = {name: getattr(job, name) for name in ("name", "rows", "bytes", "log_index", "seconds", "error")}
     return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "restore": job.id})
+
+
+def _read_request(
+    row: RestoreJob, source: HistorySource, scratch: Path, revivable: Mapping[int, KeptTable]
+) -> ReadTables:
+    return ReadTables(
+        source=source,
+        to=f"index:{row.log_index}" if row.into and not row.to.startswith("image:") else row.to,
+        skipped=row.remote_tables,
+        kept={table_id: kept.log_index for table_id, kept in revivable.items()},
+        names=[*row.databases, *row.tables],
+        image=row.image,
+        history=row.history,
+        keys=row.keys,
+        scratch=scratch if row.keys is None else None,
+        is_dry_run=row.dry_run,
+        min_staged_entries=index_builds.MIN_ENTRIES,
+    )
