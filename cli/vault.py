@@ -15,7 +15,7 @@ from uuid import uuid4
 import click
 from msgspec import to_builtins
 
-from rewinddb.backup.vaults.format.locations import directory_url
+from rewinddb.backup.vaults.format.locations import directory_url, local_directory
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
 from rewinddb.cli.backup import DEPTHS
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
@@ -90,6 +90,8 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
         for server, state in row.get("servers", {}).items():
             if state not in (OK, CHECKING):
                 output.warn(f"server {server} cannot reach vault {name}, and could not archive as leader: {state}")
+        if warning := row.get("storage_warning"):
+            output.warn(warning)
         output.done([_format_vault(row), f"vault {name} added"], row)
 
 
@@ -98,14 +100,16 @@ def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIM
 
     The vault is removed again if it is unusable, or if this fails or is interrupted.
     """
-    keep = False
+    keep, is_directory = False, local_directory(fields["url"]) is not None
     try:
         client.insert("vaults", fields)
         deadline_s = time.monotonic() + timeout_s
         while True:
             row = client.row_by_name("vaults", fields["name"])
             is_probed = row["state"] != STARTING and CHECKING not in row.get("servers", {}).values()
-            if is_probed or time.monotonic() >= deadline_s:
+            # Only a listing tells whether a directory is on storage that lasts.
+            is_unlisted = is_directory and row["state"] == OK and row["inventory"] is None
+            if (is_probed and not is_unlisted) or time.monotonic() >= deadline_s:
                 keep = row["state"] not in UNUSABLE
                 return row
             time.sleep(POLL_INTERVAL_S)

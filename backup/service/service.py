@@ -283,13 +283,15 @@ class BackupService:
 
     def vault_status(self, vault_id: str) -> VaultStatus:
         status, errors = self.archiver.statuses.get(vault_id), self.peers.access_errors(vault_id)
+        protection = self.inventory.protection(vault_id, self.context.data_dir)
         return VaultStatus(
             state=STARTING if status is None else status.display_state,
             error=None if status is None else status.error or None,
             gap=None if status is None else round(self.archiver.gap_s(status), 3),
             shipped_index=None if status is None else status.shipped_index,
             inventory=self.inventory.of(vault_id),
-            storage=self.inventory.storage(vault_id, self.context.data_dir),
+            storage=protection.storage,
+            storage_warning=protection.warning,
             servers={server: CHECKING if error is None else error or OK for server, error in errors.items()},
         )
 

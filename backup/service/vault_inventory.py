@@ -14,13 +14,14 @@ from msgspec import Struct, structs
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
 from rewinddb.backup.service.promised_images import PromisedImage, promised_images, record_images
 from rewinddb.backup.service.promises import Loss, find_losses, job_outline
+from rewinddb.backup.service.vault_storage import Protection, judge_storage
 from rewinddb.backup.vaults.format.vault_contents import limit_advice
 from rewinddb.backup.vaults.lifecycle.retention import parse_policy
 from rewinddb.backup.vaults.planning.inventory import ImageOutline, VaultListing
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
-from rewinddb.server.host.disks import disks_of
+from rewinddb.server.host.disks import Storage, storage_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
@@ -54,6 +55,7 @@ class VaultStatus(Struct, frozen=True, kw_only=True):
     inventory: Inventory | None
     servers: dict[str, str]
     storage: str | None
+    storage_warning: str | None
 
 
 class _Entry(NamedTuple):
@@ -95,15 +97,13 @@ class VaultInventory:
         entry = self._entries.get(vault_id)
         return None if entry is None else Inventory(**structs.asdict(entry.listing), seen=Timestamp.at(entry.seen_ms))
 
-    def storage(self, vault_id: str, data_dir: Path) -> str | None:
-        """Returns "data_disk", "local" for other storage of this machine, "remote", or None if that is unknown."""
+    def protection(self, vault_id: str, data_dir: Path) -> Protection:
+        """Judges a vault's storage, which is unknown until the vault has been listed."""
         vault = self._documents.all(VAULTS).get(vault_id)
         listing = None if vault is None else self.listing(vault)
-        if listing is None or listing.disks is None:
-            return None
-        if not listing.disks:
-            return "remote"
-        return "local" if set(listing.disks).isdisjoint(disks_of(data_dir)) else "data_disk"
+        if vault is None or listing is None or listing.disks is None:
+            return Protection()
+        return judge_storage(vault.name, Storage(listing.disks, listing.lifetime), storage_of(data_dir))
 
     def newest_s(self, vault: VaultDocument) -> float | None:
         """Returns the time of a vault's newest intact backup of the whole server, or None."""

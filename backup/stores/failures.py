@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final
@@ -47,6 +48,13 @@ def classify(error: BaseException | None) -> Failure:
         return Failure.REFUSED
     is_timeout = any("Timeout" in name for name in types)  # the request has had its time already
     return Failure.DISCONNECTED if types & _DISCONNECTION_TYPES and not is_timeout else Failure.OTHER
+
+
+def read_only_hint(error: BaseException) -> str:
+    """Returns the usual cure if a directory is read-only, or ""."""
+    if isinstance(error, OSError) and error.errno == errno.EROFS:
+        return "Under systemd, add the directory to the unit's ReadWritePaths. In a container, mount a volume there."
+    return ""
 
 
 def http_answer(error: BaseException | None) -> tuple[int, str]:

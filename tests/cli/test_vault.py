@@ -7,7 +7,7 @@ import pytest
 from rewinddb.cli.vault import add_and_probe, started_vaults
 from rewinddb.model.errors import ToolFailed
 
-NEW = {"id": "new", "name": "away"}
+NEW = {"id": "new", "name": "away", "url": "s3://bucket/away"}
 
 
 class FakeClient:

@@ -115,6 +115,8 @@ def render(structs=STRUCTS):
                 return " | ".join(dict.fromkeys(map(type_of, info.types)))
             case inspect.LiteralType():
                 return " | ".join(map(repr, info.values))
+            case inspect.EnumType():
+                return " | ".join(repr(member.value) for member in info.cls)
             case inspect.CollectionType():
                 item = type_of(info.item_type)
                 return f"({item})[]" if " | " in item else f"{item}[]"

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
+from rewinddb.backup.stores.failures import read_only_hint
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.user_paths import expand_home
 
@@ -108,7 +109,7 @@ def directory_creation_error(url: str) -> str:
             missing.mkdir()
             missing.rmdir()
     except OSError as error:
-        return f"The directory {directory} cannot be created: {error.strerror}."
+        return f"The directory {directory} cannot be created: {error.strerror}. {read_only_hint(error)}".rstrip()
     return ""
 
 

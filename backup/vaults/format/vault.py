@@ -33,7 +33,7 @@ from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.connection import StoreConnection
 from rewinddb.backup.stores.factory import open_store
-from rewinddb.backup.stores.failures import Failure, classify
+from rewinddb.backup.stores.failures import Failure, classify, read_only_hint
 from rewinddb.backup.stores.store import GROUP_AND_OTHER_BITS, PARTIAL_MARKER, ObjectStore, StoreTraits
 from rewinddb.backup.stores.store import LABEL as LABEL
 from rewinddb.backup.vaults.format.locations import local_directory
@@ -288,7 +288,8 @@ class Vault:
             message = f"The vault {self.url} failed to {what}: {reason}."
             if classify(error) is Failure.ARCHIVED:
                 raise ObjectArchived(message, ARCHIVED_HINT) from error
-            raise VaultUnavailable(message, WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else "") from error
+            hint = WRONG_CLOCK_HINT if _CLOCK_ERRORS.search(reason) else read_only_hint(error)
+            raise VaultUnavailable(message, hint) from error
 
     def _path(self, name: str) -> str:
         if (PARTIAL_MARKER not in name and not NAME.match(name)) or ".." in name.split("/"):

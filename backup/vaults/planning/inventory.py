@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents, lost_hol
 from rewinddb.backup.vaults.planning.forks import lost_inherited_entries, with_predecessors
 from rewinddb.backup.vaults.planning.restorable import Restorable, survey
 from rewinddb.model.documents import Document
-from rewinddb.server.host.disks import disks_of
+from rewinddb.server.host.disks import Lifetime, Storage, storage_of
 
 
 class ListedImage(ImageSummary, frozen=True, kw_only=True):
@@ -90,6 +90,7 @@ class VaultListing(Struct, frozen=True, kw_only=True):
     stored_bytes: int = 0
     damaged: list[DamagedManifest] = []
     disks: list[str] | None = None  # those of the listing machine that hold the vault
+    lifetime: Lifetime = Lifetime.PERMANENT  # of that storage
     inherited: list[ImageOutline] | UnsetType = UNSET  # the predecessors' backups from which its history continues
 
     def outlines(self) -> list[ImageOutline]:
@@ -120,6 +121,7 @@ def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing
     damaged = [*restorable.unreadable_objects(), *lost_holds(vault, contents)]
     for part in joined.contents.inherited:
         damaged += lost_holds(part.vault, replace(joined.contents, held=part.held))
+    storage = Storage([]) if directory is None else storage_of(Path(directory))
     return VaultListing(
         url=vault.url,
         cluster_id=None if label is None else label["cluster_id"],
@@ -147,7 +149,8 @@ def list_vault(vault: Vault, known_mark: IdleMark | None = None) -> VaultListing
         log=log,
         stored_bytes=log.bytes + sum(image.stored_bytes for image in contents.images),
         damaged=[DamagedManifest(name, reason) for name, reason in damaged],
-        disks=[] if directory is None else disks_of(Path(directory)),
+        disks=storage.disks,
+        lifetime=storage.lifetime,
         inherited=list(_inherited_images(joined)) or UNSET,
     )
 

@@ -37,7 +37,11 @@ export function VaultCard({
       <p class="muted truncate" title={vault.url}>
         {vault.url}
       </p>
-      {vault.storage === 'data_disk' && <p class="bad">On the same disk as the data, and would be lost with it.</p>}
+      {vault.storage_warning ? (
+        <p class="bad wraps">{vault.storage_warning}</p>
+      ) : (
+        vault.storage === 'data_disk' && <p class="bad">On the same disk as the data, and would be lost with it.</p>
+      )}
       {vault.error && <p class="bad wraps">{vault.error}</p>}
       {inventory?.damaged.map(({ name, why }) => (
         <p class="bad wraps" key={name}>

@@ -395,6 +395,7 @@ export interface Inventory {
   stored_bytes: number;
   damaged: DamagedManifest[];
   disks: string[] | null;
+  lifetime: 'permanent' | 'unknown' | 'container' | 'pod' | 'service' | 'memory';
   inherited?: ImageOutline[];
   seen: Timestamp;
 }
@@ -1106,6 +1107,7 @@ export interface VaultStatus {
   inventory: Inventory | null;
   servers: Record<string, string>;
   storage: string | null;
+  storage_warning: string | null;
 }
 
 export interface VersionRow {
