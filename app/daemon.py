@@ -40,6 +40,7 @@ from rewinddb.server.host.heap import limit_malloc_arenas
 from rewinddb.server.host.log_output import print_line
 from rewinddb.server.host.ports import check_ports_free
 from rewinddb.server.host.start_notice import notify_started
+from rewinddb.server.host.systemd import attach_to_systemd, report_status
 from rewinddb.server.host.tls import reload_certificates
 
 if TYPE_CHECKING:
@@ -70,6 +71,7 @@ def init_process(settings: Settings) -> None:
 
 def run(settings: Settings, launch: Launch = FOREGROUND) -> int:
     """Runs a server and returns its exit code. Raises RewindError if it cannot start."""
+    attach_to_systemd()
     try:
         location = launch.locate(settings)
     except RewindError as error:
@@ -84,17 +86,24 @@ def run(settings: Settings, launch: Launch = FOREGROUND) -> int:
         if settings.logging.file and not settings.logging.config_file and (launch.is_daemon or launch.is_rethinkdb):
             log_output.copy_output_to_log(settings.logging.file)
         try:
-            print_line(f"Running rewinddb {VERSION}...")
+            _say(f"Running rewinddb {VERSION}...")
             for warning in location.warnings:
-                print_line(f"Warning: {warning}")
-            with located_data(settings, location, print_line) as located:
+                _say(f"Warning: {warning}")
+            with located_data(settings, location, _say) as located:
                 return _run(located, launch.own_files(settings), location.unused)
         except RewindError as error:
             _log_failed_start(settings, error)
             raise
 
 
+def _say(line: str) -> None:
+    """Prints a line about the start or the stop, which is also the service's status until the next one."""
+    print_line(line)
+    report_status(line)
+
+
 def _log_failed_start(settings: Settings, error: RewindError) -> None:
+    report_status(f"The server could not start: {error}")
     if _has_own_log(settings):
         log.critical("the server could not start: %s", error)
     log_writer.flush(log_output.EXIT_TIMEOUT_S)  # before the caller prints the error
@@ -114,7 +123,7 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
     if not directory.has_cluster and not settings.server.name:  # `create` may have stored a name
         settings = replace(settings, server=replace(settings.server, name=directory.identity.name))
     if directory.is_new:
-        print_line(f"Initializing directory {directory.path}")
+        _say(f"Initializing directory {directory.path}")
     cluster, follows_vault = settings.cluster, is_standby(settings.bootstrap, directory)
     is_separating = cluster.as_new_cluster or directory.identity.is_separating
     if cluster.join:
@@ -122,7 +131,7 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
 
         if is_separating:
             raise BadSetting("cluster.as_new_cluster and a token in cluster.join are both set; set only one of them")
-        settings = join(settings, directory, print_line)
+        settings = join(settings, directory, _say)
     loop = install_reactor()
     if is_separating or cluster.peers or (settings.bootstrap.vault and not directory.has_cluster):
         from rewinddb.app.cluster_startup import resolve_cluster
@@ -132,19 +141,19 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
             if follows_vault:
                 from rewinddb.app.standby.startup import follow_until_promoted
 
-                follow_until_promoted(settings, directory, loop, print_line)
+                follow_until_promoted(settings, directory, loop, _say)
             if cluster.peers or not follows_vault:
-                settings = resolve_cluster(settings, directory, loop, print_line)
+                settings = resolve_cluster(settings, directory, loop, _say)
         except StartupInterrupted:
-            print_line("Server got a signal before it had a cluster; shutting down...")
+            _say("Server got a signal before it had a cluster; shutting down...")
             return 0
     if directory.is_own_cluster and not settings.cluster.as_new_cluster:
         from rewinddb.app.cluster_startup import note_absent_flag
 
-        note_absent_flag(directory, print_line)
+        note_absent_flag(directory, _say)
     if directory.identity.doubt:
         raise DataMissing(directory.identity.doubt)
-    print_line(f"Loading data from directory {directory.path}")
+    _say(f"Loading data from directory {directory.path}")
     free_disk_space(directory)
     try:
         return Daemon(settings, directory, loop, unused_data=unused_data).run()
@@ -211,7 +220,7 @@ class Daemon:
             self._force_exit_after(FORCED_EXIT_TIMEOUT_S)
             self._reactor.callLater(0, self._stop_reactor)
             return
-        print_line(f"Server got {reason}; shutting down...")
+        _say(f"Server got {reason}; shutting down...")
         self._drain()
 
     def _drain(self) -> None:
@@ -245,6 +254,7 @@ class Daemon:
             self._server.note(line)
             print_line(line)
         self._is_ready = True
+        report_status("Server ready")
         notify_started()
 
     def _fail(self, error: BaseException) -> None:
@@ -253,6 +263,7 @@ class Daemon:
         self._exit_code = 1
         is_known = isinstance(error, RewindError)
         log.critical("fatal error, shutting down: %s", error, exc_info=None if is_known else error)
+        report_status(f"Fatal error: {error}")
         if not self._is_ready and _has_own_log(self._settings):
             print_line(f"The server could not start: {error}")
         if isinstance(error, LogDeleted):

@@ -23,6 +23,7 @@ class Launch:
     Attributes:
         is_rethinkdb: with RethinkDB's command line or configuration file.
         expects_directory: in a way in which RethinkDB does not create a data directory.
+        overridden_data_dir: `server.data_dir` of the settings file, if a flag has replaced it.
     """
 
     pid_file: str = ""
@@ -31,6 +32,7 @@ class Launch:
     is_daemon: bool = False
     is_rethinkdb: bool = False
     expects_directory: bool = False
+    overridden_data_dir: str = ""
 
     def own_files(self, settings: Settings) -> list[Path]:
         """Returns the configured log and PID files."""
@@ -44,7 +46,16 @@ class Launch:
 
     def locate(self, settings: Settings) -> Location:
         """Raises RewindError."""
-        return locate(settings, self.own_files(settings), expects_directory=self.expects_directory)
+        location = locate(settings, self.own_files(settings), expects_directory=self.expects_directory)
+        used, ignored = Path(settings.server.data_dir).absolute(), Path(self.overridden_data_dir).absolute()
+        if not self.overridden_data_dir or os.path.realpath(used) == os.path.realpath(ignored):
+            return location
+        warning = (
+            f"The settings file has the data directory {ignored}, but the command line overrides it with {used}. "
+            "Change --data-dir, or delete server.data_dir. Under systemd, the flag is in the unit's ExecStart, and "
+            "another directory must also be in its ReadWritePaths."
+        )
+        return replace(location, warnings=(warning, *location.warnings))
 
     def switch_user(self, settings: Settings) -> None:
         """Gives a new data directory to the user and group, if any, and switches to them. Raises RewindError."""

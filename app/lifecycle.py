@@ -26,6 +26,7 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.server.cluster.discovery_state import read_discovery_state
 from rewinddb.server.host.cpu import stop_cpu_timer
 from rewinddb.server.host.ports import cannot_listen
+from rewinddb.server.host.systemd import report_status
 
 log = logging.getLogger("rewinddb.server")
 
@@ -51,6 +52,7 @@ class Lifecycle:
         )
         if server.web is not None:  # it serves only health probes until startup is complete
             await self._start_web(server.web)
+        report_status("Replaying the log and catching up with the cluster")
         await server.cluster_service.wait_for_data_loss_check()
         server.features.succession.fence.sync()
         if not server.inherited.is_branch:
@@ -62,6 +64,7 @@ class Lifecycle:
         server.features.cutover.client_hold.sync()
         server.drivers.update_server_name()
         await self._separate()
+        report_status("Checking the vaults for a successor, and opening the history")
         await server.features.succession.startup_check.run()
         await self._write_initial_data()
         await server.storage.checkpoints.start_history()

@@ -91,7 +91,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
 }
 SUBCOMMANDS = {name: subcommand for section in SECTIONS.values() for name, subcommand in section.items()}
 _ALIASES = {"follow": Subcommand("replicate", "follow")}
-_RETHINKDB_SUBCOMMANDS = {name: Subcommand("rethinkdb_options", name) for name in ("create", "proxy", "admin")}
+_RETHINKDB_SUBCOMMANDS = {name: Subcommand("rethinkdb_options", name) for name in ("create", "proxy", "admin", "repl")}
 
 
 class LazyGroup(SectionedGroup):

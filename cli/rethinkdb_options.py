@@ -6,7 +6,9 @@ usual effect, or prints a notice that explains why it has none. One that could d
 
 from __future__ import annotations
 
+import os
 import re
+import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -416,8 +418,19 @@ def translate_command_line(program: str, args: list[str]) -> list[str]:
     names_directory = names & {"-d", "--directory", "--data-dir", "--config", "--config-file"}
     if args[0] not in ("serve", "create") or names_directory:
         return args
-    has_existing_data = not has_subcommand and is_data_dir(RETHINKDB_DIRECTORY)
+    has_existing_data = not has_subcommand and _has_data(RETHINKDB_DIRECTORY)
     return [*args, "--directory", RETHINKDB_DIRECTORY if has_existing_data else default_directory()]
+
+
+def _has_data(name: str) -> bool:
+    """Raises click's own error, because the command line is translated before any subcommand handles errors."""
+    try:
+        return is_data_dir(name)
+    except OSError as error:
+        raise click.ClickException(
+            f"Cannot use the data directory {Path(name).absolute()}: {error.strerror}. "
+            "It must be a directory that this user can read and write."
+        ) from error
 
 
 def default_directory() -> str:
@@ -425,7 +438,7 @@ def default_directory() -> str:
 
     It is RethinkDB's, unless there are data in RewindDB's own, which an earlier version used for most of these forms.
     """
-    if not is_data_dir(REWINDDB_DIRECTORY):
+    if not _has_data(REWINDDB_DIRECTORY):
         return RETHINKDB_DIRECTORY
     click.echo(
         f"Using the existing data in ./{REWINDDB_DIRECTORY}, not ./{RETHINKDB_DIRECTORY}. Choose with --directory.",
@@ -481,3 +494,10 @@ def admin() -> None:
         "RethinkDB has had no `admin` command since version 2.0, and neither has RewindDB.",
         "Use the console, the system tables of the database `rethinkdb`, or `rewinddb status`, `member` and `vault`.",
     )
+
+
+@click.command(context_settings={"ignore_unknown_options": True}, add_help_option=False)
+@click.argument("arguments", nargs=-1, type=click.UNPROCESSED)
+def repl(arguments: tuple[str, ...]) -> None:
+    """Run the Python driver's interpreter, as RethinkDB does."""
+    os.execv(sys.executable, [sys.executable, "-m", "rethinkdb", "repl", *arguments])

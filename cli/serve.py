@@ -26,7 +26,7 @@ from rewinddb.cli.rethinkdb_options import (
     rethinkdb_options,
     translate_options,
 )
-from rewinddb.conf.settings import load
+from rewinddb.conf.settings import data_dir_in, load
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import parse_duration_ms
 from rewinddb.operating_system.fast_imports import gc_paused_for_imports
@@ -224,6 +224,7 @@ def serve(
         is_daemon=startup.is_daemon,
         is_rethinkdb=is_rethinkdb,
         expects_directory=is_rethinkdb and (rethinkdb_arguments is None or rethinkdb_arguments[:1] == ["serve"]),
+        overridden_data_dir=data_dir_in(config) if config is not None and "server.data_dir" in overrides else "",
     )
     if check_config:
         from rewinddb.app.check_settings import check_settings

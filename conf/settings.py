@@ -311,6 +311,14 @@ def load(path: Path | None, overrides: Mapping[str, Any] | None = None) -> Setti
     return settings
 
 
+def data_dir_in(path: Path) -> str:
+    """Returns `server.data_dir` of a valid settings file, or "" if that is absent or the default."""
+    from rewinddb.conf.yaml_file import read_yaml
+
+    name = (read_yaml(path).get("server") or {}).get("data_dir")
+    return expand_home(name) if isinstance(name, str) and name != REWINDDB_DIRECTORY else ""
+
+
 def _check_standby(bootstrap: Bootstrap, cluster: Cluster) -> None:
     if bootstrap.delay_ms and not bootstrap.standby:
         raise BadSetting("bootstrap.standby: found false; allowed: true, because bootstrap.delay_ms is set")

@@ -86,6 +86,7 @@ REAL_STARTS = (
     "test_production.py*",
     "test_public_surface.py*",
     "test_query_limits.py*",
+    "test_service_unit.py*",
     "test_soak.py*",
     "test_temporary_server.py*",
     "test_time_travel.py::test_killed_restore_leaves_nothing_and_can_be_repeated",

@@ -47,6 +47,10 @@ REQUIREMENTS = {name: (f"the program {name}", functools.partial(shutil.which, na
     ),
     "npm": ("npm and its registry", lambda: _succeeds("npm", "ping")),
     "rethinkdb": ("RethinkDB's binary, named by the variable RETHINKDB", lambda: os.environ.get("RETHINKDB")),
+    "systemd": (
+        "systemd, and permission to create namespaces of processes",
+        lambda: Path("/lib/systemd/systemd").exists() and _succeeds("unshare", "-mpf", "--mount-proc", "true"),
+    ),
     "root": ("root, to act as another user", lambda: os.geteuid() == 0),
 }
 """By the name in a marker: what is needed, and whether this machine has it."""

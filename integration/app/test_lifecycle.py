@@ -14,7 +14,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
-from rewinddb.app.server_process import DRIVER_PORT, FREE_PORTS, StartupFailed
+from rewinddb.app.server_process import COMMAND, DRIVER_PORT, FREE_PORTS, StartupFailed
 from rewinddb.server import VERSION
 
 
@@ -252,3 +252,14 @@ def test_hard_write_after_soft_writes_is_visible_at_once(conn):
         r.table("t").insert({"id": n}, durability="soft").run(conn)
         assert r.table("t").get(n).update({"n": n}).run(conn)["replaced"] == 1
         assert r.table("t").get(n)["n"].run(conn) == n
+
+
+@pytest.mark.not_deployed("it counts the servers, and has no password")
+def test_rethinkdb_repl_runs_a_health_check(server):
+    def check(servers):
+        line = f"exit(0 if r.db('rethinkdb').table('server_status').count().run() == {servers} else 1)\n"
+        command = [*COMMAND, "rethinkdb", "repl", "-c", f"127.0.0.1:{server.port}"]
+        done = subprocess.run(command, input=line, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        return done.returncode
+
+    assert [check(1), check(2)] == [0, 1]

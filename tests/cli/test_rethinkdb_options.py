@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 from pathlib import Path
 
 import pytest
@@ -160,6 +161,25 @@ def test_unsupported_commands_explain_the_alternative(subcommand):
     result = CliRunner().invoke(main, [subcommand, "--join", "db1:29015"])
     assert result.exit_code == 2
     assert "RewindDB" in result.output
+
+
+def test_default_directory_that_cannot_be_examined_is_an_error(monkeypatch):
+    def denied(path):
+        raise PermissionError(errno.EACCES, "Permission denied")
+
+    monkeypatch.setattr(Path, "exists", denied)  # root may enter any directory
+    result = CliRunner().invoke(main, ["rethinkdb", "--bind", "all"], catch_exceptions=False)
+    monkeypatch.undo()
+    assert result.exit_code == 1 and "rethinkdb_data: Permission denied" in result.stderr
+
+
+@pytest.mark.parametrize(("in_file", "is_reported"), [("other", True), ("used", False), ("rewinddb_data", False)])
+def test_overridden_data_directory_is_reported(tmp_path, monkeypatch, in_file, is_reported):
+    monkeypatch.chdir(tmp_path)
+    Path("settings.yaml").write_text(f"server: {{data_dir: {in_file}}}")
+    flags = "--config", "settings.yaml", "--data-dir", str(tmp_path / "used"), "--check-config", *FREE_PORTS
+    result = CliRunner().invoke(main, ["serve", *flags])
+    assert (result.exit_code, f"has the data directory {tmp_path / in_file}, but" in result.stderr) == (0, is_reported)
 
 
 def test_docs_list_all_options():
