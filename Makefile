@@ -19,12 +19,19 @@ unexport PYTHONDONTWRITEBYTECODE
 
 FOLDERS := app backup branches cli conf consensus dump migration model operating_system proxy reql server storage wal src/rewinddb
 
-.PHONY: demo serve cluster lint test check test-all explore format constraints dist bench console pictures docs site clean
+.PHONY: install demo serve cluster lint test check test-all explore format constraints dist bench console pictures docs site clean
 # Most targets use all cores, and two installations at once would damage the environment.
 .NOTPARALLEL:
 
 demo: $(VENV)/.compiled  ## restores a dropped table and undoes a wrong update, on a temporary server
 	$(BIN)/python -m rewinddb.cli.demo
+
+# Not the fastest Python, which may be in a home directory that a service cannot read.
+install: PYTHON = python3
+install: EXTRAS = s3
+install: | $(VENV)/bin/python  ## installs a copy with the tested libraries: VENV=DIRECTORY, optionally EXTRAS=s3,sftp
+	@test "$(origin VENV)" = "command line" || { echo "Name the environment: make install VENV=DIRECTORY"; exit 2; }
+	$(PINNED) $(BIN)/python -m pip install --disable-pip-version-check '.$(if $(EXTRAS),[$(EXTRAS)])'
 
 serve: $(VENV)/.compiled  ## a server on RethinkDB's ports, data in rewinddb_data/
 	$(BIN)/rewinddb serve --config conf/single.yaml

@@ -11,14 +11,17 @@ RUN python3 -m venv /opt/rewinddb && /opt/rewinddb/bin/pip install --no-cache-di
     && ln -s rewinddb /opt/rewinddb/bin/rethinkdb
 
 FROM debian:bookworm-slim AS server
-RUN apt-get update && apt-get install -y --no-install-recommends python3 ca-certificates && rm -rf /var/lib/apt/lists/* \
-    && useradd --system --uid 999 --home-dir /data rewinddb && install -d -o rewinddb -g rewinddb -m 700 /data /vault
+# Any user can create a directory in a new volume, as in /tmp. The server's own files are private.
+RUN apt-get update && apt-get install -y --no-install-recommends python3 ca-certificates tini && rm -rf /var/lib/apt/lists/* \
+    && useradd --system --uid 999 --home-dir /data rewinddb && install -d -o rewinddb -g rewinddb -m 1777 /data /vault
 COPY --from=build /opt/rewinddb /opt/rewinddb
 ENV PATH=/opt/rewinddb/bin:$PATH
 WORKDIR /data
 VOLUME /data
 # Drivers, other servers, HTTP.
 EXPOSE 28015 29015 8080
+# Process 1 must reap orphans. With -s, that also works under `docker run --init`.
+ENTRYPOINT ["tini", "-s", "--"]
 
 # In the place of RethinkDB's image, with its command line, user and volume: docker build --target rethinkdb -t rethinkdb ...
 # As there, everybody who reaches it is `admin`, unless `--initial-password` or REWINDDB_PASSWORD gives a password.
@@ -32,5 +35,5 @@ FROM server
 ENV REWINDDB_REQUIRE_PASSWORD=yes
 USER rewinddb
 # The server drains when it is told to stop: give it `docker stop --time 90`.
-ENTRYPOINT ["rewinddb"]
+ENTRYPOINT ["tini", "-s", "--", "rewinddb"]
 CMD ["serve", "--bind", "all", "--data-dir", "/data/rewinddb"]

@@ -95,7 +95,12 @@ spec:
     spec:
       # After preStop, queries have 10 s to end, and writing what is in memory takes 60 s at most.
       terminationGracePeriodSeconds: 95
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -105,6 +110,9 @@ spec:
       containers:
         - name: rewinddb
           image: rewinddb
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           args:
             - serve
             - --data-dir=/data/rewinddb

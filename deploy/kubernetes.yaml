@@ -70,7 +70,12 @@ spec:
     spec:
       # After preStop, queries have 10 s to end, and writing what is in memory takes 60 s at most.
       terminationGracePeriodSeconds: 95
-      securityContext: {runAsNonRoot: true, runAsUser: 999, runAsGroup: 999, fsGroup: 999}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 999
+        runAsGroup: 999
+        fsGroup: 999
+        seccompProfile: {type: RuntimeDefault}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -82,6 +87,9 @@ spec:
       containers:
         - name: rewinddb
           image: rewinddb
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           args:
             - serve
             - --bind=all

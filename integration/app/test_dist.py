@@ -1,13 +1,17 @@
 """The sdist and the wheel of `make dist`, and a source ZIP, each installed outside the checkout."""
 
+import json
 import re
+import shutil
+import sys
 import tarfile
 import zipfile
 
 import pytest
+from packaging.utils import canonicalize_name
 
 from integration import ROOT
-from integration.kit.installation import check_backup_and_restore, install, run
+from integration.kit.installation import CONSTRAINTS, check_backup_and_restore, install, run
 from rewinddb.server import VERSION
 
 pytestmark = pytest.mark.release
@@ -52,3 +56,15 @@ def test_installed_package_names_its_commit_backs_up_and_restores(kind, tmp_path
     commands = install(tmp_path, package)
     assert run(commands / "rewinddb", "version", cwd=tmp_path).endswith(f", commit {commit}\n")
     check_backup_and_restore(commands, tmp_path)
+
+
+def test_make_install_takes_the_tested_libraries_and_leaves_the_clone_behind(tmp_path):
+    clone, environment = tmp_path / "rewinddb", tmp_path / "rewinddb-env"
+    run("git", "clone", "--quiet", ROOT, clone)
+    run("make", "-C", clone, "install", f"VENV={environment}", f"PYTHON={sys.executable}")
+    shutil.rmtree(clone)
+    tested = {line.partition(" ")[0] for line in CONSTRAINTS.read_text().splitlines()}
+    listed = json.loads(run(environment / "bin/pip", "list", "--format=json", "--exclude=pip", "--exclude=setuptools"))
+    installed = {f"{canonicalize_name(one['name'])}=={one['version']}" for one in listed}
+    assert installed - tested == {f"rewinddb=={VERSION}"} and any(line.startswith("s3fs==") for line in installed)
+    check_backup_and_restore(environment / "bin", tmp_path)

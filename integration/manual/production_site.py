@@ -2,7 +2,7 @@
 
 Each machine is a host of `named_hosts`, with its own directory mounted at one common path, into which /etc, /opt and
 /var lead. Three things stand in for the real ones: `systemctl` is interpreted from the installed unit, the service
-account is `nobody`, and pip's installation is a link to an existing one.
+account is `nobody`, and the installation is a link to an existing one.
 """
 
 import grp
@@ -73,10 +73,10 @@ class Site:
         """Returns the output of a command, which must succeed."""
         sys.stdout.write(f"{name}$ {command}\n")  # pytest shows it after a failure
         match command.split():
-            case ["useradd", *_] | ["python3", "-m", "venv", _]:
+            case ["useradd", *_] | ["git", "clone", "URL", _]:
                 pass
-            case [pip, "install", *_] if pip.endswith("/bin/pip"):
-                self._install_package(self.path(name, pip).parents[1])
+            case ["make", "-C", _, "install", environment]:
+                self._install_package(self.path(name, environment.removeprefix("VENV=")))
             case ["systemctl", "start" | "enable", *_]:
                 self._start(name)
             case ["systemctl", "reload", "rewinddb"]:
