@@ -15,6 +15,7 @@ import zstandard
 FOOTER_BYTES = 53
 TRAILER_BYTES = 5
 FORMAT = 6
+TWO_LEVEL_INDEX = 2
 NONE, LZ4, ZSTD = 0, 4, 7
 
 
@@ -27,10 +28,13 @@ def values_in(path: Path) -> Iterator[bytes]:
     metaindex = _block(file, len(file) - FOOTER_BYTES - TRAILER_BYTES - size, size)
     yield metaindex
     places = dict(_entries(metaindex, has_lengths=True))
-    index = _block(file, *_handle(places.pop(b"rocksdb.index")))
-    yield index
-    for _, place in _entries(index, has_lengths=False):
-        yield _block(file, *_handle(place))
+    properties = dict(_entries(_block(file, *_handle(places[b"rocksdb.properties"])), has_lengths=True))
+    is_partitioned = properties[b"rocksdb.block.based.table.index.type"][0] == TWO_LEVEL_INDEX
+    blocks = [_block(file, *_handle(places.pop(b"rocksdb.index")))]
+    for _ in range(1 + is_partitioned):
+        yield from blocks
+        blocks = [_block(file, *_handle(place)) for one in blocks for _, place in _entries(one, has_lengths=False)]
+    yield from blocks
     for name, place in places.items():
         if not name.startswith(b"fullfilter"):  # hashes
             yield _block(file, *_handle(place))
