@@ -14,8 +14,9 @@ from contextlib import ExitStack, chdir, closing
 from pathlib import Path
 from urllib.parse import quote
 
+import psutil
 import pytest
-from rethinkdb import r
+from rethinkdb import errors, r
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.browser import Browser
@@ -106,8 +107,7 @@ def site(tmp_path_factory, s3):  # noqa: F811
     site.type("chmod 640 /etc/rewinddb/*")
     with ExitStack() as stack, ThreadPoolExecutor() as pool:
         starts = [pool.submit(lambda one=one: stack.enter_context(site.serve(one))) for one in HOSTS.values()]
-        for start in starts:
-            start.result()
+        site.servers = {name.partition(".")[0]: start.result() for name, start in zip(HOSTS, starts, strict=True)}
         for command in ("rewinddb status", "rewinddb vault check main"):  # "repeat it until it exits with 0"
             wait_until(lambda command=command: site.type(command), command, pause_s=2, tolerate=AssertionError)
         yield site
@@ -185,6 +185,17 @@ def undo_in_chromium(site, address):
         assert browser.errors() == []
 
 
+def check_feed_of_a_silent_member(site, conn):
+    """Like a lost host, a stopped process closes no connection, so the balancer has to."""
+    member, feed = psutil.Process(site.servers[conn.server()["name"]].pid), ORDERS.changes().run(conn)
+    member.suspend()
+    try:
+        with pytest.raises(errors.ReqlError, match="Connection"):
+            feed.next(wait=DEADLINE_S)
+    finally:
+        member.resume()
+
+
 def test_real_clients_use_the_production_settings(site, programs):  # noqa: F811
     create_user, python, javascript = section("Connect an application")
     with ExitStack() as stack, site.connect() as admin:
@@ -205,3 +216,4 @@ def test_real_clients_use_the_production_settings(site, programs):  # noqa: F811
         assert [ORDERS.order_by("id").run(conn) for conn in connections] == [ROWS] * 3
 
         wait_until(lambda: samples(prometheus, "rewinddb_has_leader") == ["1"] * 3, "a scrape of each member")
+        check_feed_of_a_silent_member(site, next(one for one in connections if one.server()["name"] == follower))
