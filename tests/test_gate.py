@@ -85,6 +85,22 @@ def test_failures_stay_until_their_inputs_change():
     assert gate() == (0, {"command", "a", "crash", "invalid", "skip", "z"})
 
 
+def test_edit_that_is_taken_back_during_the_run_leaves_no_result():
+    Path("product.txt").write_text("broken")
+    write_test("a", "pathlib.Path('product.txt').write_text('sound')")
+    write_test("b", "assert pathlib.Path('product.txt').read_text() == 'sound'")
+    write_test("c", "pathlib.Path('product.txt').write_text('broken')")
+    assert gate(shows="test_b.py has no result") == (1, {"command", "a", "b", "c"})
+
+
+def test_selection_from_the_environment_is_refused_and_the_summary_names_the_tree(monkeypatch):
+    write_test("a")
+    assert gate(shows="uncommitted: .gitignore, test_a.py. Stages: all.")[0] == 0
+    monkeypatch.setenv("PYTEST_ADDOPTS", "-k nothing")
+    done = subprocess.run([sys.executable, "-c", GATE], capture_output=True, text=True, check=False)
+    assert done.returncode == 1 and "PYTEST_ADDOPTS" in done.stderr
+
+
 def test_job_without_a_result_does_not_pass():
     write_test("a", "pathlib.Path('page.md').write_text('edited')")
     assert gate("--no-such-option", shows="test_a.py has no result") == (1, {"command"})

@@ -1,17 +1,23 @@
 """Usage: python -m tests.gate TARGET PART SEED [PYTEST OPTIONS]. The Makefile calls this."""
 
+import os
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from click import echo
+
 from tests import stages
-from tests.gate.inputs import Tree
+from tests.gate.inputs import Tree, describe_tree
 from tests.gate.runner import Runner
 
 
 def run_gate(part, options):
-    if options:
-        sys.exit("The gate takes no ARGS, since they would change what its results mean. Use pytest or `make check`.")
+    if options or os.environ.get("PYTEST_ADDOPTS"):
+        sys.exit(
+            "The gate takes no ARGS and no PYTEST_ADDOPTS, since they would change what its results mean. "
+            "Use pytest or `make check`."
+        )
     tree = Tree()
     known = stages.test_all(tree.seed)
     if not (selected := [stage for stage in known if part in ("", stage.name)]):
@@ -19,6 +25,7 @@ def run_gate(part, options):
     runner = Runner(Path("build/gate"), tree)
     for stage in selected:
         runner.run(stage)
+    echo(f"Tree: {describe_tree()}. Stages: {f'only {part}' if part else 'all'}.")
     return runner.report(selected, checks_asserts=not part)
 
 

@@ -1,6 +1,7 @@
 """What a job's result depends on: the working tree, without the test files and pages that the job does not read."""
 
 import ast
+import contextlib
 import fnmatch
 import functools
 import os
@@ -12,11 +13,30 @@ from pathlib import Path
 
 TEST_OR_PAGE = re.compile(r"(?:.*/)?test_\w+\.py|.*\.md")
 FILE_PATTERN = re.compile(r"(?:[\w*.-]*\.md|\btest_[\w*]+\.py|(?<!\w)\*\.py)$")
-VARIABLES = re.compile(r"RETHINKDB|REWINDDB_\w+|\w+_SEEDS|PYTEST_ADDOPTS")
+VARIABLES = re.compile(r"RETHINKDB|REWINDDB_\w+|\w+_SEEDS")
 
 
 def _digest(*values):
     return sha256(repr(values).encode()).hexdigest()[:24]
+
+
+def describe_tree():
+    """Names the commit and the uncommitted files."""
+    head = subprocess.run(["git", "rev-parse", "--short=8", "HEAD"], capture_output=True, text=True, check=False)
+    status = subprocess.check_output(["git", "--no-optional-locks", "status", "--porcelain"], text=True)
+    changed = ", ".join(line[3:] for line in status.splitlines()) or "nothing"
+    return f"commit {head.stdout.strip() if not head.returncode else 'none'}; uncommitted: {changed}"
+
+
+def _change_time(name):
+    with contextlib.suppress(FileNotFoundError):
+        return Path(name).stat().st_ctime_ns
+    return None
+
+
+def is_any_touched(change_times):
+    """Whether one of these files was written since, even back to its former contents, as by `git stash pop`."""
+    return any(_change_time(name) != time_ns for name, time_ns in change_times.items())
 
 
 class Tree:
@@ -24,6 +44,7 @@ class Tree:
 
     def __init__(self):
         names = subprocess.check_output(["git", "ls-files", "-zco", "--exclude-standard"], text=True).split("\0")
+        self._change_times = {name: _change_time(name) for name in names if Path(name).is_file()}  # before the reads
         self._contents = {name: Path(name).read_bytes() for name in sorted(names) if Path(name).is_file()}
         hashes = {name: sha256(content).digest() for name, content in self._contents.items()}
         self._leaves = {name: hashes.pop(name) for name in self._contents if TEST_OR_PAGE.fullmatch(name)}
@@ -34,6 +55,12 @@ class Tree:
 
     def key(self, file, patterns=()):
         return _digest(self._shared, [(name, self._leaves[name]) for name in sorted(self.read_by(file, patterns))])
+
+    def change_times(self, files, patterns=()):
+        """For `is_any_touched`: the times of the inputs that all jobs share, and of the others by job."""
+        shared = {name: time_ns for name, time_ns in self._change_times.items() if name not in self._leaves}
+        own = {file: {name: self._change_times[name] for name in self.read_by(file, patterns)} for file in files}
+        return shared, own
 
     def read_by(self, file, patterns=()):
         """The test files and pages that match `patterns`, or that `file` imports or names, directly or not."""

@@ -6,6 +6,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from tests.gate.inputs import is_any_touched
+
 
 class Result(msgspec.Struct):
     is_finished: bool = False
@@ -28,7 +30,7 @@ class Result(msgspec.Struct):
 
 
 def pytest_addoption(parser):
-    parser.addoption("--jobs-file", help="JSON with the path of each test file's result, and the installed programs")
+    parser.addoption("--jobs-file", help="JSON with the path of each test file's result, the programs and the inputs")
 
 
 def pytest_configure(config):
@@ -37,7 +39,8 @@ def pytest_configure(config):
 
 
 class Recorder:
-    def __init__(self, paths, programs):
+    def __init__(self, paths, programs, shared_inputs, own_inputs):
+        self._shared_inputs, self._own_inputs = shared_inputs, own_inputs
         self._paths, self._results, self._remaining = paths, defaultdict(lambda: Result(programs=programs)), None
 
     def pytest_collectreport(self, report):
@@ -81,6 +84,10 @@ class Recorder:
                 self._save(file)
 
     def _save(self, file):
+        """The check is here, and not only in the runner, because a killed run keeps what has been saved."""
+        if is_any_touched(self._shared_inputs) or is_any_touched(self._own_inputs.get(file, {})):
+            Path(self._paths[file]).unlink(missing_ok=True)
+            return
         self._results[file].is_finished = not self._remaining[file]
         self._results[file].save(Path(self._paths[file]))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from click import echo
 
 from tests.assert_coverage import unexecuted
-from tests.gate.inputs import Tree
+from tests.gate.inputs import Tree, is_any_touched
 from tests.gate.results import Result
 from tests.requirements import installed_programs, is_met_now, missing
 
@@ -49,7 +49,9 @@ class Runner:
                     break
         finally:
             current = self._paths(stage, Tree()) if self._tree and first else paths
-            for job in (job for job in first if current[job] != paths[job]):
+            shared, own = self._inputs(stage, pending)
+            touched = {job for job in pending if is_any_touched(shared | own.get(job, {}))}
+            for job in (job for job in first if current[job] != paths[job] or job in touched):
                 echo(f"The inputs of {job} were edited during the run, so its result is discarded.")
                 paths[job].unlink(missing_ok=True)
         cpu_s = sum(os.times()[:4]) - used_s
@@ -78,6 +80,9 @@ class Runner:
     def _paths(self, stage, tree):
         keys = {job: tree.key(job, stage.reads) if tree else "result" for job in stage.jobs}
         return {job: self._directory / stage.name / job / f"{key}.json" for job, key in keys.items()}
+
+    def _inputs(self, stage, jobs):
+        return self._tree.change_times(jobs, stage.reads) if self._tree else ({}, {})
 
     def _result(self, path):
         """The job's result, unless it was interrupted, a program was replaced, or a missing one is now there."""
@@ -110,7 +115,8 @@ class Runner:
     def _start(self, stage, paths):
         command, name = stage.command, self._directory / f"{stage.name}-{time.time_ns()}"
         if stage.files is not None:
-            Path(f"{name}.jobs").write_text(json.dumps([paths, self._programs], default=str))
+            jobs = [paths, self._programs, *self._inputs(stage, paths)]
+            Path(f"{name}.jobs").write_text(json.dumps(jobs, default=str))
             command = (*command, *RECORDING, "--rootdir=.", f"--jobs-file={name}.jobs", *paths)
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
         process = subprocess.Popen(command, env=os.environ | stage.variables, pass_fds=[self._lock], **streams)
@@ -122,6 +128,9 @@ class Runner:
         """Records a command's result. If pytest has crashed, the files that it was running fail, or else all."""
         results = {job: result for job, path in paths.items() if (result := Result.load(path))}
         if stage.files is None:
+            shared, own = self._inputs(stage, paths)
+            if is_any_touched(shared | own.get(stage.name, {})):
+                return
             results[stage.name] = Result(passed=[] if code else [stage.name], programs=self._programs, cpu_s=cpu_s)
         unfinished = {job: result for job, result in results.items() if not result.is_finished}
         is_explained = code in (0, 5) or (code == 1 and any(result.failed for result in results.values()))
