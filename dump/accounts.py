@@ -1,8 +1,9 @@
 """Restores the users and permissions of a full dump.
 
 A dump holds passwords as RewindDB stores them, as SCRAM stored and server keys, which cannot be used to log in. A user
-who had a password never ends up without one: if the credentials are missing, the user gets a random password. The
-server's own `admin` is left unchanged, so that the operator is not locked out.
+who had a password never ends up without one: if the credentials cannot be restored, the user keeps the password that it
+has on the server, or else gets a random one. The server's own `admin` is left unchanged, so that the operator is not
+locked out.
 """
 
 from __future__ import annotations
@@ -32,10 +33,12 @@ def restore_accounts(
         return 0
     system = r.db(SYSTEM_DATABASE)
     try:
-        present = {user["id"] for user in session.run("list users", system.table("users").pluck("id"))}
+        existing = session.run("list users", system.table("users").pluck("id", "password"))
     except ToolFailed as error:
         warn(f"Users and permissions were not restored: {error}")
         return 0
+    present = {user["id"] for user in existing}
+    with_password = {user["id"] for user in existing if user.get("password")}
     count = 0
     written = set()
     for user in manifest.users:
@@ -46,7 +49,7 @@ def restore_accounts(
             notify(f"NOTE: the user `{name}` exists and was not changed; --force replaces users.")
             continue
         try:
-            _write_user(session, name, user, warn)
+            _write_user(session, name, user, name in with_password, warn)
         except ToolFailed as error:
             warn(f"The user `{name}` was not restored: {error}")
             continue
@@ -69,12 +72,15 @@ def _is_denial(row: dict[str, Any]) -> bool:
     return isinstance(row.get("database"), str) and isinstance(permissions, dict) and False in permissions.values()
 
 
-def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: Callable[[str], None]) -> None:
+def _write_user(
+    session: DriverSession, name: str, user: dict[str, Any], has_password: bool, warn: Callable[[str], None]
+) -> None:
     users = r.db(SYSTEM_DATABASE).table("users")
     credentials = user.get("credentials")
     password: Any = False
     if user.get("password") is not False:
-        password = secrets.token_urlsafe(32)
+        password = has_password or secrets.token_urlsafe(32)  # true leaves the current one
+    outcome = "it keeps the one that it has on this server" if has_password else "it has a random one now"
     limits = {field: value for field, value in user.items() if field not in ("id", "password", "credentials")}
     row = {"id": name, "password": password}
     try:
@@ -95,9 +101,9 @@ def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: C
                 return
             except ToolFailed:
                 continue
-        warn(f"The server rejected the password of `{name}`; it has a random one now.")
+        warn(f"The server rejected the password of `{name}`; {outcome}.")
         return
-    warn(f"The archive does not hold the password of `{name}`; it has a random one now.")
+    warn(f"The archive does not hold the password of `{name}`; {outcome}.")
 
 
 def _existing_scopes(session: DriverSession) -> set[TableName]:

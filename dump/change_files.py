@@ -75,7 +75,7 @@ class _OutputFile:
             raise ToolFailed(f"{path} is shorter than the {saved.length} bytes written to it before.", _OTHER_OUTPUT)
         found = self.sync(saved.length)
         is_unfinished = found.inode == saved.inode and os.pread(handle, 1, 0) in b"{\0"
-        if found.digest != saved.digest or (size and not saved.length and not is_unfinished):
+        if found.digest != saved.digest or (not saved.length and not is_unfinished):
             raise ToolFailed(f"{path} is a different file than the position was saved for.", _OTHER_OUTPUT)
         if position.position is not None and os.pread(handle, len(_RESET), saved.length) == _RESET:
             raise ToolFailed(f"A run with another position file has appended a snapshot to {path}.", _OTHER_OUTPUT)

@@ -369,7 +369,11 @@ def substitute_placeholder(term: str) -> dict[str, Any]:
 def server_version(session: DriverSession) -> tuple[str, tuple[int, ...]]:
     """Returns the server's version as text and as numbers. Raises ToolFailed if it is not recognized."""
     query = r.db("rethinkdb").table("server_status")[0]["process"]["version"]
-    text = session.run("get server version", query)
+    try:
+        text = session.run("get server version", query)
+    except PermissionDenied as error:
+        error.hint = "This command needs `read` on `rethinkdb.server_status` and `rethinkdb.table_config`."
+        raise
     found = re.match(r"(rethinkdb|rebirthdb|rewinddb) (\d+)\.(\d+)\.(\d+)", str(text))
     if found is None:
         raise ToolFailed(f"invalid version string format: {text}")

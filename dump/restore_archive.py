@@ -52,6 +52,7 @@ from rewinddb.dump.schema import (
     TableLoadPlan,
     check_counts,
     prepare_tables,
+    report_merged_rows,
     report_skipped_constraints,
     restore_expiry,
     restore_indexes,
@@ -136,6 +137,7 @@ def finish_restore(
     """Checks the row counts of the loaded tables, then restores indexes, write hooks and the manifest's users."""
     check_counts(session, created.loaded)
     created.all_rows_loaded = True
+    report_merged_rows(session, created.loaded, notify)
     summary = RestoreSummary(rows=sum(table.rows_written for table in created.loaded), tables=len(plans))
     if options.with_indexes:
         summary.indexes = restore_indexes(session, plans, version, warn, bar)
@@ -411,7 +413,10 @@ class _ArchiveRestore:
             if not self._options.selection.holds(name.database, name.table or ""):
                 continue
             if self._checksums.get(name) != expected:
-                raise UnfitArchive(f"The rows of {name} do not match the manifest: {self._checksums.get(name)}.")
+                raise UnfitArchive(
+                    f"The rows of {name} do not match the manifest: the archive was changed or damaged after the dump.",
+                    "If it was edited on purpose, unpack it, and load the files with `rewinddb import -d DIRECTORY`.",
+                )
 
 
 def _spool(member: TarMember, temp_dir: str | None) -> IO[bytes]:

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, is_rewinddb, r
+from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, PermissionDenied, is_rewinddb, r
 from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
@@ -20,6 +20,7 @@ from rewinddb.dump.server_versions import ServerVersion, create_index, has_write
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.model.table_definition import (
     DEFAULT_SETTINGS,
@@ -311,3 +312,20 @@ def check_counts(session: DriverSession, tables: Sequence[LoadedTable]) -> None:
                     if table.rows_replaced
                     else "",
                 )
+
+
+def report_merged_rows(session: DriverSession, tables: Sequence[LoadedTable], notify: Callable[[str], None]) -> None:
+    """Counts the rows of existing tables that a restore has left alone, such as those deleted before the dump."""
+    for table in tables:
+        if table.is_new:
+            continue
+        try:
+            count = session.run(f"count {table.name}", r.db(table.name.database).table(table.name.table).count())
+        except PermissionDenied:
+            notify(f"NOTE: {table.name} keeps any rows that the archive lacks. This user may not count them.")
+            continue
+        if (extra := count - table.rows_written) > 0:
+            notify(
+                f"NOTE: {table.name} keeps {plural(extra, 'row')} that the archive lacks, because --force merges. "
+                "For an exact copy, drop the table and restore it again."
+            )

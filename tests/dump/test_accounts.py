@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import pytest
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.dump.accounts import restore_accounts
@@ -192,17 +193,18 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     ]
 
 
-def test_invalid_credentials_give_random_password_and_one_warning() -> None:
-    server = populated_server()
-    for credentials, why in (({"salt": 5}, "The server rejected"), ("text", "The archive does not hold")):
-        warned: list[str] = []
-        manifest = DumpManifest({}, [{"id": "ann", "password": True, "credentials": credentials}])
-        before = server.accounts()[1]
-        assert (
-            restore_accounts(
-                DriverSession(server.target), manifest, Renames.parse([]), force=True, notify=print, warn=warned.append
-            )
-            == 1
-        )
-        assert warned == [f"{why} the password of `ann`; it has a random one now."]
-        assert server.accounts()[0] == [{"id": "ann", "password": True}] and server.accounts()[1] != before
+@pytest.mark.parametrize(
+    ("credentials", "why"), [({"salt": 5}, "The server rejected"), ("text", "The archive does not hold")]
+)
+def test_invalid_credentials_keep_an_existing_password_and_give_a_new_user_a_random_one(credentials, why) -> None:
+    server, warned = populated_server(), []
+    manifest = DumpManifest({}, [{"id": name, "password": True, "credentials": credentials} for name in ("ann", "bob")])
+    before = server.run(SYSTEM.table("user_credentials").get("ann"))
+    session = DriverSession(server.target)
+    assert restore_accounts(session, manifest, Renames.parse([]), force=True, notify=print, warn=warned.append) == 2
+    assert warned == [
+        f"{why} the password of `ann`; it keeps the one that it has on this server.",
+        f"{why} the password of `bob`; it has a random one now.",
+    ]
+    assert server.accounts()[0] == [{"id": "ann", "password": True}, {"id": "bob", "password": True}]
+    assert server.run(SYSTEM.table("user_credentials").get("ann")) == before

@@ -110,6 +110,13 @@ def test_new_file_may_follow_only_a_finished_one(files, tmp_path):
     assert next_day[0].read_bytes().splitlines() == [PUT, commit(3)]
 
 
+def test_new_file_may_not_follow_one_that_was_killed_before_its_first_save(files, tmp_path):
+    run(files, PUT, commit(1))
+    run((tmp_path / "second", files[1]), PUT, commit(2), is_killed=True)
+    with pytest.raises(ToolFailed, match="different"):
+        run((tmp_path / "third", files[1]))
+
+
 @pytest.mark.parametrize("renamed_at", range(2, 7))
 def test_renamed_file_ends_at_the_next_commit(files, tmp_path, renamed_at):
     events = [PUT, commit(1), PUT, commit(2), PUT, commit(3)]

@@ -232,3 +232,19 @@ def test_piped_rows_before_info_are_spooled_to_disk(restore, tmp_path, monkeypat
     restore(server, archive, "--temp-dir", tmp_path, way="pipe")
     assert server.run(r.table("t").get(1)) == {"n": 1}
     assert [path.name for path in tmp_path.iterdir()] == ["some.tar"]
+
+
+@pytest.mark.slow
+def test_merge_counts_the_rows_that_the_archive_lacks(restore):
+    server = populated_server()
+    assert "keeps" not in restore(server, members(), "--force").stderr
+    server.run(LINES.insert([{"id": "c"}, {"id": "d", "text": None}]))
+    assert "NOTE: logs.lines keeps 2 rows that the archive lacks" in restore(server, members(), "--force").stderr
+
+
+@pytest.mark.slow
+def test_edited_archive_is_refused_with_the_way_to_load_it(restore):
+    edited = members()
+    edited["top/logs/lines.json"] = edited["top/logs/lines.json"].replace(b'"a"', b'"x"')
+    error = restore(FakeServer(), edited, code=1).stderr
+    assert "changed or damaged" in error and "rewinddb import -d" in error
