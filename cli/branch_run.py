@@ -138,7 +138,8 @@ def _check_used(client: AdminClient, name: str) -> None:
     if not row.get("used", True):  # a server of an earlier release does not report it
         raise ToolFailed(
             "The command never connected to the branch. If it used a database, that may have been production.",
-            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If it needs no database, pass --allow-unused.",
+            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If its login was refused, make it read "
+            "RETHINKDB_PASSWORD too, or pass --keep-passwords. If it needs no database, pass --allow-unused.",
         )
 
 

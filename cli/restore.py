@@ -311,6 +311,9 @@ def _report_new_cluster(
     output.done(lines, document)
 
 
+ARCHIVE_EQUIVALENTS: Final = {"--replace": "--force", "--db-suffix": "--as OLD=NEW"}
+
+
 class RestoreDispatcher(click.Command):
     """Chooses between point-in-time recovery and loading an archive, by the options given. Its help shows both."""
 
@@ -325,6 +328,12 @@ class RestoreDispatcher(click.Command):
         given = {arg.partition("=")[0] for arg in args if arg.startswith("--")}
         recovery_only = _option_names(restore_point_in_time) - _option_names(restore_archive)
         command = restore_point_in_time if given & recovery_only else restore_archive
+        for option, equivalent in ARCHIVE_EQUIVALENTS.items():
+            if option in given and "--to" not in given:
+                raise click.UsageError(
+                    f"{option} is an option of a point-in-time restore, which needs --to TARGET. "
+                    f"To load an archive, use {equivalent} instead."
+                )
         return command.make_context(info_name, args, parent, **extra)
 
     def get_help(self, ctx: click.Context) -> str:

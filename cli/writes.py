@@ -68,7 +68,10 @@ def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **fl
             request["key"] = parse_key(key)
         is_folded = not (flags["each"] or flags["largest"] or output.as_json)
         result = (_read_folded if is_folded else _read_writes)(client, output, since, until, request)
-        hint = [] if key is None or result["writes"] else string_key_hint(key)
+        hint = []
+        if not result["writes"]:
+            hint = [f"That covers {since} to {until}. To look further back, give an earlier --since."]
+            hint += [] if key is None else string_key_hint(key)
         output.done(format_writes(result, terminal_width()) + hint, result)
 
 

@@ -37,6 +37,7 @@ class ClusterAlive(RewindError):
     def __init__(self, cluster_id: str, url: str, sighting: Sighting) -> None:
         super().__init__(
             f"The cluster {cluster_id} is still writing into {url}.",
-            "Stop it, or use another vault. To copy a running cluster, use `rewinddb restore --data-dir`.",
+            "Run `rewinddb demote` on it, or use another vault. To copy a running cluster, use "
+            "`rewinddb restore --data-dir`.",
         )
         self.sighting = sighting

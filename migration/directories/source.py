@@ -88,9 +88,10 @@ class Source:
         self.directories = directories
         self._findings = [finding for directory in directories for finding in directory.findings]
         self._dropped = {uuid for one in directories for uuid, name in one.databases.items() if name is None}
-        self.databases = self._merge_databases()
-        self.users = {name: _user(name, stored) for name, stored in _newest(one.users for one in directories).items()}
         ids = {uuid for one in directories for uuid in (*one.tables, *one.remote_tables, *one.table_files)}
+        self._notices: list[str] = []
+        self.databases = self._merge_databases(ids)
+        self.users = {name: _user(name, stored) for name, stored in _newest(one.users for one in directories).items()}
         taken: set[TableName] = set()
         orphans_last = sorted(ids, key=lambda uuid: (self._is_orphan(uuid), uuid))
         tables = sorted((self._describe(uuid, taken) for uuid in orphans_last), key=lambda table: table.name)
@@ -111,18 +112,24 @@ class Source:
 
     @property
     def notices(self) -> list[str]:
-        return [f"{table.name}: {notice}." for table in self.tables for notice in table.notices]
+        return [*self._notices, *(f"{table.name}: {notice}." for table in self.tables for notice in table.notices)]
 
-    def _merge_databases(self) -> dict[str, str]:
+    def _merge_databases(self, table_ids: Collection[str]) -> dict[str, str]:
+        """Servers that were started before they were joined each bring a `test`. An empty twin gives up the name."""
+        used = {basic.database_id for uuid in table_ids if (basic := self._newest_config(uuid)[0]) is not None}
         known = [one.databases for one in self.directories]
         names = _newest({uuid: name for uuid, name in databases.items() if name is not None} for databases in known)
         merged: dict[str, str] = {}
         taken = {SYSTEM_DATABASE}
-        for uuid in sorted(names.keys() - self._dropped):
+        for uuid in sorted(names.keys() - self._dropped, key=lambda uuid: (uuid not in used, uuid)):
             name = names[uuid]
             if name in taken:
                 name = f"{name}_{uuid.replace('-', '_')}"
-                self._findings.append(Finding(None, f"two databases are called {names[uuid]}; one becomes {name}"))
+                if uuid in used:
+                    twins = f"two databases are called {names[uuid]}; rename one in RethinkDB, or it becomes {name}"
+                    self._findings.append(Finding(None, twins))
+                else:
+                    self._notices.append(f"Two databases are called {names[uuid]}. The empty one becomes {name}.")
             merged[uuid] = name
             taken.add(name)
         return merged
@@ -154,7 +161,7 @@ class Source:
         elif database is None:
             table.report("its database is unknown")
         if name in taken and not is_orphan:
-            table.report(f"another table is also called {name}")
+            table.report(f"another table is also called {name}; rename one of them in RethinkDB")
         taken.add(table.name)
         if basic is not None:
             table.primary_key = basic.primary_key

@@ -318,7 +318,7 @@ class Call:
             self._analyses_left = 0
             return
         self._analyses_left -= 1
-        found = suggest()
+        found, totals.advice = suggest(), None  # earlier advice may have lacked a sample, as after a restart
         if found is not None and all(name in totals.query for path in found.paths for name in path):
             totals.advice, self._analyses_left = found, 0
 

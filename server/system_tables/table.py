@@ -183,9 +183,9 @@ class SystemTableSource:
     def require(self, env: Env, permission: str) -> None:
         """Raises ReqlPermissionError unless the query's user may read or write this table."""
         if env.permissions is not None and not self.definition.is_open:
-            env.permissions.require(permission, SYSTEM_DB_UUID, self.uuid)
-            if self.definition.admin_only:
+            if self.definition.admin_only:  # first, because no grant would help
                 raise env.permissions.refusal(ADMIN)
+            env.permissions.require(permission, SYSTEM_DB_UUID, self.uuid)
 
     def rows(self, env: Env) -> list[Row]:
         """All rows in the order of their keys."""

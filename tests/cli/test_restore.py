@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from rewinddb.backup.vaults.format.vault_contents import list_contents
+from rewinddb.cli.restore import restore as restore_command
 from rewinddb.cli.restore import restore_point_in_time
 from tests.backup.random_history import History, random_history
 from tests.backup.vault_kit import OfflineVault
@@ -78,3 +79,9 @@ def test_dry_run_creates_nothing(tmp_path: Path, history: History) -> None:
 def test_invalid_options_are_rejected(tmp_path: Path, arguments: list[str], why: str) -> None:
     result = restore(tmp_path, "--to", "latest", "--data-dir", str(tmp_path / "new"), *arguments, code=2)
     assert why in result["error"] and not (tmp_path / "new").exists()
+
+
+@pytest.mark.parametrize(("words", "instead"), [(["--replace"], "--force"), (["--db-suffix=_old"], "--as")])
+def test_archive_with_an_option_of_the_other_form_is_told_its_own(words: list[str], instead: str) -> None:
+    result = CliRunner().invoke(restore_command, ["monday.tar.gz", *words])
+    assert result.exit_code == 2 and f"To load an archive, use {instead}" in result.stderr

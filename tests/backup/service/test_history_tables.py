@@ -136,9 +136,10 @@ def test_vault_contents(source):
 )
 def test_tables_are_admin_only(source, table, key):
     source.ask(SYSTEM.table("users").insert({"id": "ann", "password": False}))
-    source.ask(SYSTEM.table(table).grant("ann", {"read": True}))
-    with pytest.raises(ReqlPermissionError):
-        source.ask(SYSTEM.table(table).get(key), user="ann")
+    for is_granted in (False, True):
+        source.ask(SYSTEM.table(table).grant("ann", {"read": is_granted}))
+        with pytest.raises(ReqlPermissionError, match="required `admin` permission"):
+            source.ask(SYSTEM.table(table).get(key), user="ann")
 
 
 PARSERS = {

@@ -9,7 +9,10 @@ import pytest
 
 from rewinddb.migration.directories.block_file import BlockFile, BlockMap
 from rewinddb.migration.directories.findings import UnsupportedFormat
+from rewinddb.migration.directories.server_directory import ServerDirectory
+from rewinddb.migration.directories.source import Source
 from rewinddb.model.errors import BadSetting, FolderInUse
+from rewinddb.model.selection import Selection
 from rewinddb.proxy.auth import Credential
 from tests.migration.directories.kit import PASSWORDS, Reading, blocks_of, overwritten, replaced
 
@@ -39,6 +42,15 @@ def test_passwords_match_and_a_row_of_zeros_is_only_a_notice(clean):
         assert credential.matches(PASSWORDS[name]) and not credential.matches("wrong")
     assert reading.findings == []
     assert len(reading.notices) == 1 and 'the key "zeros"' in reading.notices[0]
+
+
+def test_empty_twin_of_a_database_gives_up_the_name(clean):
+    directory, twin = ServerDirectory(clean.path), "00000000-0000-0000-0000-000000000000"
+    [stamped] = [one for one in directory.databases.values() if one and one[1] == "shop"]
+    directory.databases[twin] = stamped
+    source = Source([directory], Selection.parse(["shop.values"]))
+    assert [str(table.name) for table in source.tables] == ["shop.values"] and source.findings == []
+    assert source.notices == [f"Two databases are called shop. The empty one becomes {source.databases[twin]}."]
 
 
 def test_running_rethinkdb_is_refused(clean):

@@ -113,6 +113,15 @@ def test_index_is_advised_and_then_used(world):
     assert "secret" not in repr(world.query_stats.snapshot())
 
 
+def test_advice_that_no_longer_holds_is_withdrawn(world):
+    text, query = 'r.table("t").filter({email: ...})', TABLE.filter({"email": "secret1"})
+    world.run(query)
+    assert by_query(world)[text].advice is not None
+    world.run(TABLE.insert([{"email": "secret1"}] * 2000))
+    world.run(query)
+    assert by_query(world)[text].advice is None
+
+
 def test_indexes_and_default_databases_tell_shapes_apart(world):
     world.run(TABLE.index_create("group"))
     world.query_stats.take()
