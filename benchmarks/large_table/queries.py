@@ -12,20 +12,21 @@ from typing import Any, Final
 
 from benchmarks.closed_loop import encode, run
 from benchmarks.large_table.built_table import BuiltTable
-from benchmarks.large_table.orders import ORDERS, as_term, order
+from benchmarks.large_table.orders import ORDERS, OTHER, as_term, order
 
 ROUNDS: Final = 15  # after the first, which warms up
 CLIENTS: Final = 16
 HOT_ROWS: Final = 2000
-BATCH_ROWS: Final = 200
+BATCH_ROWS: Final = 100
 
 
 def measure_queries(table: BuiltTable) -> None:
     numbers = count(table.rows)
     workloads: dict[str, tuple[Callable[[], Any], int, int]] = {  # (query, queries per round, rows per query)
-        "get of a cached row": (lambda: _get(min(HOT_ROWS, table.rows)), 8000, 1),
-        "get of any row": (lambda: _get(table.rows), 4000, 1),
-        "insert of one row": (lambda: ORDERS.insert(as_term(order(next(numbers)))), 1000, 1),
+        "get of a cached row": (lambda: _get(min(HOT_ROWS, table.rows)), 4000, 1),
+        "get of any row": (lambda: _get(table.rows), 2000, 1),
+        "insert into a small table": (lambda: OTHER.insert(order(next(numbers))), 500, 1),
+        "insert of one row": (lambda: ORDERS.insert(order(next(numbers))), 400, 1),
         "insert in batches": (lambda: ORDERS.insert(as_term(_batch(numbers))), CLIENTS, BATCH_ROWS),
     }
     builds = [table, *([replace(table, program=table.baseline)] if table.baseline else [])]
