@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 import re
+import select
+import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +17,9 @@ from typing import Any, Final
 from rethinkdb import r
 from rethinkdb.errors import ReqlError
 
+from benchmarks import app_user
 from benchmarks.branches import create_branch
+from benchmarks.closed_loop import encode
 from benchmarks.large_table.built_table import BuiltTable
 from benchmarks.large_table.measured_server import MeasuredServer
 from benchmarks.large_table.orders import ORDERS, OTHER, as_term, order
@@ -28,6 +32,7 @@ GETS: Final = 80_000  # the same for the cache of single rows
 KEYS_PER_GET: Final = 50
 TARGETS: Final = 3
 REST_S: Final = 15  # for the processes to return their free memory
+POLL_S: Final = 0.002
 LINK_BYTES_PER_S: Final = 12e6
 WRITE_SHARE: Final = 0.75
 ROW_BYTES: Final = 100_000
@@ -81,12 +86,34 @@ def measure_deletion(table: BuiltTable) -> None:
     )
     with table.serve(checkpoints={"disk_percent": 0}) as server:
         assert ORDERS.delete(durability="soft").run(server.conn)["deleted"] == table.rows
-        with server.measuring(with_waits=True) as cost:
-            assert all(looks.run(server.conn))
-            ORDERS.index_create("total").run(server.conn)
-            ORDERS.index_wait().run(server.conn)
-        table.report("first reads after deleting every row, longest wait of a get, CPU ms", cost.get_wait_ms)
+        with server.measuring() as cost, ThreadPoolExecutor() as threads:
+            stall = threads.submit(_longest_stall_ms, server, is_over := threading.Event())
+            try:
+                assert all(looks.run(server.conn))
+                ORDERS.index_create("total").run(server.conn)
+                ORDERS.index_wait().run(server.conn)
+            finally:
+                is_over.set()
+        table.report("first reads after deleting every row, longest stall, CPU ms", stall.result())
         table.report("first reads after deleting every row, CPU s", cost.cpu_s)
+
+
+def _longest_stall_ms(server: MeasuredServer, is_over: threading.Event) -> float:
+    """The most CPU time that the main thread used while a get was known to be unanswered.
+
+    The time of the response would also count how long this thread then waited for a core, beside a busy server.
+    """
+    longest_ms, body = 0.0, encode(OTHER.get(0))
+    with app_user.logged_in(server.process.port) as connection:
+        while not is_over.wait(POLL_S):
+            connection.sendall(struct.pack("<QI", 0, len(body)) + body)
+            sent_ms = now_ms = server.main_thread_ms()
+            while not select.select([connection], [], [], 0)[0]:
+                longest_ms = max(longest_ms, now_ms - sent_ms)
+                time.sleep(POLL_S)
+                now_ms = server.main_thread_ms()
+            assert b'"t":1,' in connection.recv(4096)
+    return longest_ms
 
 
 def measure_new_member(table: BuiltTable) -> None:
