@@ -14,7 +14,7 @@ from benchmarks.closed_loop import encode, run
 from benchmarks.large_table.built_table import BuiltTable
 from benchmarks.large_table.orders import ORDERS, OTHER, as_term, order
 
-ROUNDS: Final = 15  # after the first, which warms up
+ROUNDS: Final = 16  # after the first, which warms up
 CLIENTS: Final = 16
 HOT_ROWS: Final = 2000
 BATCH_ROWS: Final = 100
@@ -35,8 +35,9 @@ def measure_queries(table: BuiltTable) -> None:
         for name, (make, queries, rows) in workloads.items():
             costs: list[list[float]] = [[] for _ in servers]
             for number in range(1 + ROUNDS):
-                bodies = [encode(make()) for _ in range(queries)]
                 for server, own in list(zip(servers, costs, strict=True))[:: 1 if number % 2 else -1]:
+                    # Both copies link the same files. With the same keys, the second server would find them cached.
+                    bodies = [encode(make()) for _ in range(queries)]
                     own.append(run(server.port, server.pid, bodies, CLIENTS, 0, queries).cpu_us / rows)
             table.report(f"{name}, CPU µs per row", statistics.median(costs[0][1:]))
             if table.baseline:
