@@ -87,7 +87,7 @@ PARTS: Final = {
         BACKUPS, "recovery --sizes 50,500 --only backups,past,restore,online,requests,standby", "--sizes 10"
     ),
     "large_table": Part(
-        BACKUPS, "large_table --rows 100000,1000000 --only undrop,restore,undo,erased,vault", "--rows 2000,4000"
+        BACKUPS, "large_table --rows 100000,1000000 --only undrop,replace,restore,undo,erased,vault", "--rows 2000,4000"
     ),
     "damage": Part(BACKUPS, "damage --sizes 50,500", "--sizes 50 --rounds 1"),
     "undo": Part(BACKUPS, "undo --rows 200000", "--rows 10000"),

@@ -21,7 +21,8 @@ from rewinddb.app.server_process import COMMAND
 
 PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     "undrop": repairs.measure_undrop,
-    "restore": repairs.measure_restore,
+    "replace": repairs.measure_restore,
+    "restore": repairs.measure_restore_waits,
     "undo": repairs.measure_undo,
     "erased": past.measure_after_erasure,
     "vault": past.measure_from_vault,

@@ -100,7 +100,7 @@ class MeasuredServer:
     def measuring(self, *, with_waits: bool = False) -> Iterator[Cost]:
         """Measures the block. The result is complete when it has ended.
 
-        `with_waits` runs the queries whose waits are measured. They add about 1 % of a core to the CPU time.
+        `with_waits` runs the queries whose waits are measured. Their own CPU time then counts too.
         """
         cost, is_over, disk_mb, numbers = Cost(), threading.Event(), self.disk_mb(), count()
 

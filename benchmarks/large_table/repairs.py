@@ -20,15 +20,23 @@ def measure_undrop(table: BuiltTable) -> None:
 
 
 def measure_restore(table: BuiltTable) -> None:
+    _report(table, "`restore --replace`", _replace_table(table, with_waits=False))
+
+
+def measure_restore_waits(table: BuiltTable) -> None:
+    cost = _replace_table(table, with_waits=True)
+    table.report("longest wait of a write to another table during `restore --replace`, CPU ms", cost.write_wait_ms)
+
+
+def _replace_table(table: BuiltTable, *, with_waits: bool) -> Cost:
     """A restore copies the whole table, however few rows differ."""
     with table.serve() as server:
         before = server.now()
         ORDERS.get(order(0)["id"]).update({"total": 0}).run(server.conn)
-        with server.measuring(with_waits=True) as cost:
+        with server.measuring(with_waits=with_waits) as cost:
             server.command("restore", "--to", before, "-i", "test.orders", "--replace")
         check_orders(server.conn, range(table.rows))
-    _report(table, "`restore --replace`", cost)
-    table.report("longest wait of a write to another table during it, CPU ms", cost.write_wait_ms)
+    return cost
 
 
 def measure_undo(table: BuiltTable) -> None:
