@@ -39,6 +39,8 @@ QUERIES: Final[dict[str, Callable[[str], Any]]] = {
     "an update of a range": lambda key: TABLE.between(key, f"{key}!").update({"n": r.row["n"] + 1}),
     "a durable delete": lambda key: TABLE.get(key).delete(),
     "a soft insert": lambda key: TABLE.insert({"id": key, "n": 0}, durability="soft"),
+    "creating a table": lambda key: r.table_create(key.replace(" ", "_")),
+    "dropping a small table": lambda key: r.table_drop(key.replace(" ", "_")),
 }
 
 
@@ -85,8 +87,10 @@ def count(source: Path) -> dict[str, Counter[str]]:
             r.table_create("docs").run(conn)
             TABLE.insert(r.range(OTHER_ROWS).map({"id": r.row})).run(conn)
         driver = app_user.driver(server.port)
-        for make in QUERIES.values():
+        for name, make in QUERIES.items():
             for number in range(REPEATS):
+                if name == "dropping a small table":
+                    driver.ask(encode(r.table(f"key_{number}").insert({})))
                 response = driver.ask(encode(make(f"key {number}")), TRACED_TOKEN)
                 assert response.startswith(b'{"t":1,') and b"first_error" not in response, response
         driver.ask(encode(r.expr(1)))

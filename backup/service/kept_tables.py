@@ -27,6 +27,7 @@ log = logging.getLogger("rewinddb.backup")
 
 MIN_ROWS: Final = 100_000  # a smaller table is copied in seconds, and older releases can still read the data
 MIN_BYTES: Final = 64_000_000
+MIN_SAMPLED_ROWS: Final = 100  # a test suite drops thousands of smaller tables, which are not worth measuring
 SUBJECT: Final = "kept_tables"  # of `SharedStatus`: the member's `_own_period_ms`
 
 Obstacle = Callable[[Catalog], str]
@@ -92,7 +93,7 @@ class KeptTables:
         """Estimates the bytes of a table's rows. Returns 0 for a table that is not worth keeping."""
         machine = self._server.machine
         rows = machine.store.count(table.table_id)
-        if not rows or is_scratch(machine.catalog.databases_by_uuid[table.database]):
+        if rows < min(MIN_ROWS, MIN_SAMPLED_ROWS) or is_scratch(machine.catalog.databases_by_uuid[table.database]):
             return 0
         row_bytes = estimate_row_bytes(machine.engine, table.table_id, rows)
         return max(row_bytes, 1) if rows >= MIN_ROWS or row_bytes >= MIN_BYTES else 0
