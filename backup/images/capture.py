@@ -9,13 +9,12 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from functools import partial
 from typing import NamedTuple
 
 from rewinddb.backup.images.capture_changes import ChangeSet, capture_changes
 from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_failed_image
-from rewinddb.backup.images.index_entries import capture_entries
+from rewinddb.backup.images.index_entries import ENTRIES_PHASE, capture_entries
 from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.format.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, manifest_name
@@ -145,8 +144,11 @@ def _store_blocks(
     whole = [table for table in tables if changes is None or table.table_id not in changes.tables]
     images = capture_tables(image, vault, whole, directory, request.max_bytes_per_s, progress)
     done_rows, done_bytes = sum(table.rows for table in images), sum(table.row_bytes for table in images)
-    heartbeat = partial(progress, "indexes", done_rows, done_bytes)
-    images = list(capture_entries(image, vault, images, directory, RateLimit(request.max_bytes_per_s), heartbeat))
+
+    def on_entries(entries: int) -> None:
+        progress(ENTRIES_PHASE, entries, done_bytes)
+
+    images = list(capture_entries(image, vault, images, directory, RateLimit(request.max_bytes_per_s), on_entries))
     if changes is not None:
 
         def report(what: str, rows: int, size: int) -> None:

@@ -25,6 +25,8 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.entry_blocks import ENCODING, Columns, entry_blocks, is_reusable
 
 MIN_ROWS: Final = 1000  # the index of a smaller table is computed sooner than it is fetched
+ENTRIES_PHASE: Final = "index entries"  # its progress reports count entries instead of rows
+ENTRIES_PER_ROW: Final = 3  # in a backup's percentage, since they take about as long as one row
 
 
 def capture_entries(
@@ -33,13 +35,22 @@ def capture_entries(
     tables: Sequence[TableImage],
     directory: str,
     limit: RateLimit,
-    heartbeat: Callable[[], None],
+    on_entries: Callable[[int], None],
 ) -> Iterator[TableImage]:
-    """Stores the complete indexes of a checkpoint's tables, and yields the tables with them."""
+    """Stores the complete indexes of a checkpoint's tables, and yields the tables with them.
+
+    `on_entries` receives the number of entries so far.
+    """
+    entries = 0
+
+    def heartbeat() -> None:
+        on_entries(entries)
 
     def paced(index_id: int) -> Iterator[Columns]:
+        nonlocal entries
         for heads, tails in entry_blocks(reader, index_id):
             yield heads, tails
+            entries += len(heads)
             heartbeat()
             limit.wait(sum(map(len, heads)) + sum(map(len, tails)), heartbeat)
 

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from rewinddb.backup.images.capture import capture
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.images.index_entries import ENTRIES_PHASE
 from rewinddb.backup.images.integrity import recording_damage
 from rewinddb.backup.recovery.checks.verify import check_free_space
 from rewinddb.backup.recovery.restore.raw_source import RawSource
@@ -48,5 +49,10 @@ def synthesise(
             version,
             parent=plan.image.image,
         )
+
+        def report(what: str, rows: int, size: int) -> None:
+            what, rows = ("indexes", rebuilt.rows) if what == ENTRIES_PHASE else (what, rows)
+            progress(what, rows, rebuilt.rows)
+
         with CheckpointReader(scratch) as image, noting_start(vault, request.image):
-            return capture(image, vault, request, lambda what, rows, size: progress(what, rows, rebuilt.rows)).manifest
+            return capture(image, vault, request, report).manifest

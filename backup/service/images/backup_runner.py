@@ -14,6 +14,7 @@ from typing import Final
 
 from msgspec import UNSET
 
+from rewinddb.backup.images.index_entries import ENTRIES_PER_ROW, MIN_ROWS
 from rewinddb.backup.service.archiver import REFUSED, STARTING, Archiver
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import VAULTS, BackupJob, StoredImage, VaultDocument, find_vault
@@ -189,7 +190,9 @@ class BackupRunner:
         warnings: Sequence[str],
         proofs: Proofs,
     ) -> BackupJob:
-        expected_rows = len(vaults) * self._count_rows([*job.row.databases, *job.row.tables])
+        all_rows, entries = self._count([*job.row.databases, *job.row.tables])
+        with_entries = sum(vault.index_entries for vault in vaults)
+        expected_rows = len(vaults) * all_rows + with_entries * entries // ENTRIES_PER_ROW
 
         def progress(total_rows: int, rows: int, size: int) -> None:
             job.progress(100 * total_rows / expected_rows if expected_rows else 0, rows, size)
@@ -262,14 +265,16 @@ class BackupRunner:
 
         self._context.documents.update(VAULTS, seen.id, record).addErrback(ignore_logged_failure)
 
-    def _count_rows(self, selection: Sequence[str]) -> int:
-        """Estimates the number of rows to read."""
-        catalog, total = self._source.catalog, 0
+    def _count(self, selection: Sequence[str]) -> tuple[int, int]:
+        """Estimates the numbers of rows and of index entries to read."""
+        catalog, total, entries = self._source.catalog, 0, 0
         for table in catalog.stored_tables.values():
             database = catalog.database_name(table)
             if not selection or database in selection or f"{database}.{table.name}" in selection:
-                total += self._source.count(table.table_id)
-        return total
+                total += (rows := self._source.count(table.table_id))
+                if rows >= MIN_ROWS and table.table_id in catalog.tables:
+                    entries += rows * len(table.indexes)
+        return total, entries
 
 
 def _check_unless_deleted(job: Job[BackupJob]) -> None:

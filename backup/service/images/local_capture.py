@@ -13,6 +13,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
+from rewinddb.backup.images.index_entries import ENTRIES_PER_ROW, ENTRIES_PHASE
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.images.messages import ImageOutcome, ImageSpec
@@ -95,7 +96,7 @@ class VaultCapture:
         self.name = request.vault.access.name
         self.is_open = False
         self.label: Label | None = None
-        self.rows = self.bytes = 0
+        self.rows = self.bytes = self.entries = 0
         self.outcome: ImageOutcome | None = None
         self.worker = launcher.start(request, self._on_opened, on_progress=self._on_progress)
         self.worker.done.addCallbacks(self._on_captured, self._on_failed)
@@ -104,7 +105,10 @@ class VaultCapture:
         self.is_open, self.label = True, event.label
 
     def _on_progress(self, report: Progress) -> None:
-        self.rows, self.bytes = report.rows, report.bytes
+        if report.what == ENTRIES_PHASE:
+            self.entries, self.bytes = report.rows, report.bytes
+        else:
+            self.rows, self.bytes = report.rows, report.bytes
 
     def _on_captured(self, captured: CapturedImage) -> None:
         self.outcome = image_outcome(captured)
@@ -139,9 +143,10 @@ class LocalCapture:
 
     @property
     def progress(self) -> tuple[int, int, int]:
-        """The total rows over all vaults, and the rows and bytes of the vault that is furthest ahead."""
+        """The work of all vaults in rows, and the rows and bytes of the vault that is furthest ahead."""
         rows = [vault.rows for vault in self.vaults]
-        return sum(rows), max(rows), max(vault.bytes for vault in self.vaults)
+        work = sum(rows) + sum(vault.entries for vault in self.vaults) // ENTRIES_PER_ROW
+        return work, max(rows), max(vault.bytes for vault in self.vaults)
 
     # -- steps, in order
 

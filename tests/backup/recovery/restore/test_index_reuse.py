@@ -91,6 +91,15 @@ def test_reused_indexes_equal_rebuilt_ones_key_by_key(tmp_path, seed):
 
 
 @pytest.mark.slow
+def test_backup_reports_its_progress_through_the_indexes(history):
+    reports = []
+    image = history.begin_backup(limit=0)(new_vault(), lambda *report: reports.append(report))
+    counts = [entries for what, entries, _ in reports if what == index_entries.ENTRIES_PHASE]
+    stored = sum(block.rows for table in image.tables for index in table.indexes for block in index.blocks)
+    assert counts == sorted(counts) and len(set(counts)) >= ALL and counts[-1] == stored
+
+
+@pytest.mark.slow
 def test_worker_processes_convert_the_blocks(history, monkeypatch):
     monkeypatch.setattr(index_reuse, "MIN_PARALLEL_BYTES", 0)
     monkeypatch.setattr("rewinddb.backup.recovery.restore.index_build.max_worker_count", lambda: 2)
