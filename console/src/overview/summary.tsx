@@ -34,6 +34,8 @@ function describeRpo(vaults: Vault[]): string | undefined {
 
 function Exposure({ vaults }: { vaults: Vault[] }) {
   if (!vaults.length) return <>No vault is receiving changes.</>;
+  const temporary = vaults.find(vault => vault.storage_warning);
+  if (temporary) return <strong class="bad">{temporary.storage_warning}</strong>;
   if (vaults.some(vault => !vault.storage)) return <>It is unknown whether the backups would survive this disk.</>;
   return (
     <>
