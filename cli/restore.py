@@ -146,6 +146,8 @@ def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...
             output.notice(
                 f"Using the newest drop of {dropped}. `{same_server('undrop', dropped, '--list')}` shows all."
             )
+            if flags["replace"]:
+                output.notice("What this replaces counts as dropped too, so repeating the command switches back.")
             request["undrop"] = name
         else:
             request |= {"to": f"before-drop:{dropped}@{drop}", "database" if dropped.table is None else "table": name}

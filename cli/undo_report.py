@@ -62,7 +62,8 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield f"and {_count(omitted, 'more query', 'more queries')}"
     yield from ("", _format_counts(row), *_format_omissions(row))
     for table, rows in row["left_out"].items():
-        yield f"{_count(rows, 'row')} skipped because {table} was dropped. `rewinddb undrop` restores it."
+        remedy = "`rewinddb undrop` restores it. Then repeat this undo."
+        yield f"{_count(rows, 'row')} skipped because {table} was dropped. {remedy}"
     if kept := row.get("kept"):
         yield _format_kept(kept, row["more_kept"])
     for field, rows in row.get("counters", {}).items():

@@ -232,6 +232,10 @@ def _summary(found: DestructiveQuery, *, goes_on: bool = False) -> str:
 def _undrop_advice(found: DestructiveQuery, catalog: Catalog) -> str:
     database, _, table = found.name.partition(".")
     is_taken = database in catalog.databases and (not table or table in catalog.databases[database].tables)
+    if is_taken:
+        owner = catalog.databases[database]
+        if found.uuid == str(owner.tables[table].uuid if table else owner.uuid):
+            return "It has been restored since." if table else "It has been restored since, wholly or in part."
     flags = f"--drop {found.query}{' --replace --dry-run' if is_taken else ''}"
     arguments = f"{flags} -- {found.name}" if found.name.startswith("-") else f"{found.name} {flags}"
     purpose = "It has been created again. To preview its replacement" if is_taken else "To restore it"

@@ -47,6 +47,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         is_reported: An earlier state of the run has been reported.
         selection: The ID that covers all `queries` of the run. Release 0.8.0 has no runs, and leaves it empty.
         addresses: The number of those from which they came, of which `address` is the first.
+        uuid: That of a dropped table or database, which an undrop gives it again.
     """
 
     query: str
@@ -65,6 +66,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
     addresses: int = 1
     text: str = ""
     is_emptied: bool = False
+    uuid: str = ""
 
     @property
     def key(self) -> str:
@@ -186,6 +188,7 @@ class DestructiveQueries:
             action=DROPPED,
             is_final=True,
             text=query.text,
+            uuid=str(tables[0].database if is_database else tables[0].uuid),
         )
 
     def record_drop(self, found: DestructiveQuery) -> None:

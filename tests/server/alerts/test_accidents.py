@@ -159,6 +159,24 @@ def test_batches_are_one_accident_with_their_remainder(small, rows, pause_s):
     assert small.rows(TABLE) == model
 
 
+@pytest.mark.parametrize("rows", [61, 63])
+def test_batches_of_keys_are_one_accident_with_their_remainder(small, rows):
+    small.fill("t", rows)
+    model = small.rows(TABLE)
+    for first in range(0, rows, 6):
+        small.ask(TABLE.get_all(*range(first, min(first + 6, rows))).delete())
+    small.repair(small.reports()[-1:])
+    assert small.rows(TABLE) == model
+
+
+def test_drop_that_has_been_undone_gets_no_command(small):
+    small.fill("t", 20)
+    small.ask(r.table_drop("t"))
+    assert small.members.leader.do("restores", undrop="test.t")["state"] == "successful"
+    [report] = small.reports()
+    assert "It has been restored since." in report and "`rewinddb" not in report
+
+
 @pytest.mark.parametrize("failover_at", [20, 270])
 def test_run_that_goes_on_gets_a_last_report_even_from_another_leader(small, failover_at):
     small.fill("t", 300)
