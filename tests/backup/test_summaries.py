@@ -60,7 +60,7 @@ def bytes_in(vault: Vault, folder: str) -> int:
 def test_vault_listing(vault: Vault) -> None:
     summary = to_builtins(list_vault(vault))
     assert all(image.pop("seconds") >= 0 for image in summary["images"])
-    assert summary.pop("disks")  # their names depend on the machine
+    assert summary.pop("disks") and summary.pop("lifetime")  # they depend on the machine
 
     def table(name: str, rows: int) -> dict[str, Any]:
         return {"db": "shop", "table": name, "rows": rows, "bytes": rows * ROW_BYTES}
