@@ -136,8 +136,12 @@ class QueryGuard:
         for fiber in sorted(self._seen, key=lambda fiber: -fiber.allocated_bytes):
             taken = fiber.allocated_bytes
             name = self._describe(fiber.item) if taken >= MIN_VICTIM_BYTES else None
-            if name is None or (fiber is current and not _is_abortable(frame)):
+            if name is None:
                 continue
+            if fiber is current and not _is_abortable(frame):
+                # A scan spends most of its time in the storage, where several signals in a row could find it.
+                self._pool.timers.callLater(0, self.check, 0, None)  # by then it has yielded
+                return
             fiber.allocated_bytes = 0
             self._tolerated, self._victim = used + MIN_VICTIM_BYTES, (fiber, fiber.item)
             if fiber.wait is not None and self._has_written(fiber):

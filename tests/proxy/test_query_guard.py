@@ -235,6 +235,20 @@ def test_other_processes_of_the_container_lower_the_limit(bench: Bench) -> None:
     assert bench.memory.used == 21 * MIN_VICTIM_BYTES
 
 
+def test_query_that_every_signal_finds_in_the_storage_is_aborted_when_it_yields(bench: Bench) -> None:
+    def scan(item: Item) -> None:
+        for _ in range(5):
+            bench.memory.used += 60 * MIN_VICTIM_BYTES
+            bench.guard.check(0, None)
+            bench.now_s += 1
+            bench.pool.maybe_yield()
+
+    bench.run(scan)
+    bench.clock.pump([0] * 10)
+    ((_, error),) = bench.ended
+    assert isinstance(error, ReqlResourceLimitError) and bench.memory.used == 120 * MIN_VICTIM_BYTES
+
+
 def test_retries_of_an_aborted_query_do_not_raise_the_peak(bench: Bench) -> None:
     peaks = []
     for _ in range(5):
