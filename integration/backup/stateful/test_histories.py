@@ -67,7 +67,7 @@ def test_kept_tables_agree_with_model(batch, first_seed):
 @pytest.mark.parametrize("fault", ["forgotten_kept_tables", "unerased_kept_tables"])
 def test_model_notices_a_backup_that_mishandles_kept_tables(fault):
     report = Report()
-    with pytest.raises((Violation, JobFailed)):
+    with pytest.raises((Violation, JobFailed), match=r"backup-incomplete|its rows are older than the backup"):
         run_batch(patched(COMMAND, fault), report, 2, ("back_up_between_drop_and_undrop",))
     assert "restore" in report.failures[0].transcript[-1]
 

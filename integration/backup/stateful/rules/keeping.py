@@ -158,8 +158,11 @@ class KeepingRules(ErasureRules, RestoreRules):
         super().finish()
         if not self.backups:
             return
+        before_erasure = self.model.snapshots[-1]  # the replay ends before the entry that deletes the row
         self.erase()
         for backup in self.backups:
+            if before_erasure.log_index > backup.snapshot.log_index:
+                self.check_backup(backup, before_erasure)
             self.check_backup(backup, self.model.snapshots[-1])
         if whole := [one for one in self.backups if not one.is_partial]:
             self.check_new_server(self.choose(whole))
