@@ -27,7 +27,7 @@ log = logging.getLogger("rewinddb.backup")
 
 MIN_ROWS: Final = 100_000  # a smaller table is copied in seconds, and older releases can still read the data
 MIN_BYTES: Final = 64_000_000
-MIN_SAMPLED_ROWS: Final = 100  # a test suite drops thousands of smaller tables, which are not worth measuring
+MIN_SAMPLED_ROWS: Final = 20  # a test suite drops thousands of smaller tables, which are not worth measuring
 SUBJECT: Final = "kept_tables"  # of `SharedStatus`: the member's `_own_period_ms`
 
 Obstacle = Callable[[Catalog], str]
