@@ -175,8 +175,8 @@ def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
     oldest = min(images, key=lambda image: image.log_index)
     raise NoBaseImage(
         f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target. "
-        f"The earliest restorable time is {format_time(oldest.time_ms)} with these backups.",
-        "`rewinddb backups` lists the restorable ranges.",
+        f"The earliest restorable time is {format_time(oldest.time_ms)}.",
+        "`rewinddb backups` lists the restorable ranges. A server's own history may reach further back.",
     )
 
 
