@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 from rewinddb.server.host.disks import Lifetime, Storage
 
 _ON_A_VOLUME: Final = "Mount a volume, and add a vault there or on remote storage."
-_FATES: Final = {
+_WARNINGS: Final = {
     Lifetime.CONTAINER: f"is in the container's own files, and will be deleted with the container. {_ON_A_VOLUME}",
     Lifetime.POD: f"is on an emptyDir volume, and will be deleted with the pod. {_ON_A_VOLUME}",
     Lifetime.SERVICE: (
@@ -31,8 +31,8 @@ def judge_storage(name: str, vault: Storage, data: Storage) -> Protection:
     if not vault.disks:
         return Protection("remote")
     shares_disk = not set(vault.disks).isdisjoint(data.disks)
-    if vault.lifetime in _FATES and vault != data:  # if the data end with it too, the shared disk says all
-        return Protection("data_disk" if shares_disk else "temporary", f"The vault {name} {_FATES[vault.lifetime]}")
+    if vault.lifetime in _WARNINGS and vault != data:  # on the same mount, the same-disk warning applies
+        return Protection("data_disk" if shares_disk else "temporary", f"The vault {name} {_WARNINGS[vault.lifetime]}")
     if shares_disk:
         return Protection("data_disk")
     return Protection("local" if vault.lifetime is Lifetime.PERMANENT else None)

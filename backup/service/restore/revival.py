@@ -60,7 +60,7 @@ def check_revivals(catalog: Catalog, targets: Sequence[TableToRestore], revived:
             raise MustCopy(kept, "they have just been deleted")
         # Provenance gives each ID to one table, as users see it. In these two cases, an ID would belong to two:
         #   a restore replaced `a` (ID 5) by ID 8, which was renamed to `b`; now 5 returns as `a`, beside it
-        #   5 replaces the table that has its name now, which this same restore brings back under an earlier name
+        #   5 replaces the table that has its name now, which this same restore revives under an earlier name
         replaced = find_table(catalog, target.name)
         successor = catalog.tables_by_uuid.get(latest_successor(catalog, kept.table.uuid))
         if successor not in (None, replaced) or (replaced is not None and replaced.uuid in restored_uuids):
