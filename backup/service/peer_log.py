@@ -17,14 +17,12 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX, KIND_BYTES
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.wal.record import FIRST_ENTRY_KIND
 
 log = logging.getLogger("rewinddb.backup")
 
-FETCH: Final = CONTROL_PREFIX + b"F"  # followed by (request ID, first index, last index)
-FETCHED: Final = CONTROL_PREFIX + b"G"  # followed by (request ID, first index, `FetchedEntries.records`)
 FETCH_BYTES: Final = 2 << 20
 MEMBER_TIMEOUT_S: Final = 5.0  # then the next member is tried; a late response still counts
 FETCH_TIMEOUT_S: Final = 30.0  # for members that are down, or of a release that does not respond
@@ -50,8 +48,8 @@ class PeerLog:
         self._request_ids = count()
         self._responses: dict[tuple[int, int], dict[int, bytes]] = {}  # (request ID, first index) -> member -> records
         self._last_source = 0
-        cluster.add_handler(FETCH, self._on_request)
-        cluster.add_handler(FETCHED, self._on_response)
+        cluster.add_handler(Control.FETCH_LOG, self._on_request)
+        cluster.add_handler(Control.FETCHED_LOG, self._on_response)
 
     @property
     def is_standalone(self) -> bool:
@@ -65,7 +63,7 @@ class PeerLog:
         try:
             while (pending := self._cluster.members.keys() - responses.keys()) and self._seconds() < until_s:
                 for member in sorted(pending, key=lambda one: (one != self._last_source, one)):
-                    is_sent = self._cluster.send(member, FETCH + msgspec.msgpack.encode((*key, last)))
+                    is_sent = self._cluster.send(member, Control.FETCH_LOG + msgspec.msgpack.encode((*key, last)))
                     next_s = self._seconds() + (MEMBER_TIMEOUT_S if is_sent else POLL_S)
                     while member not in responses and not any(responses.values()) and self._seconds() < next_s:
                         await self._sleeper.sleep(POLL_S)
@@ -80,7 +78,7 @@ class PeerLog:
     def _on_request(self, member: int, message: bytes) -> None:
         request_id, first, last = msgspec.msgpack.decode(message[KIND_BYTES:], type=tuple[int, int, int])
         records = self._read(first, min(last, self._last_index()))
-        self._cluster.send(member, FETCHED + msgspec.msgpack.encode((request_id, first, records)))
+        self._cluster.send(member, Control.FETCHED_LOG + msgspec.msgpack.encode((request_id, first, records)))
 
     def _read(self, first: int, last: int) -> bytes:
         if not self._store.first_index() <= first <= last:

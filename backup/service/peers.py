@@ -16,7 +16,7 @@ import msgspec
 from rewinddb.backup.service.summary import BackupSummary, decode_summary, encode_summary
 from rewinddb.backup.vaults.archiving.lease_tokens import TokenRecord, merge_token_records, save_token, token_records
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.members import role_of
 from rewinddb.server.cluster.shared_status import SharedStatus
 
@@ -26,7 +26,6 @@ BACKUPS: Final = "backups"  # topics of the shared status
 VAULTS: Final = "vaults"
 LEASES: Final = "leases"
 VOTER: Final = "voter"
-LEASE_TOKEN_PREFIX: Final = CONTROL_PREFIX + b"S"  # followed by the key of a `LastToken` and the newest token
 
 LeaseKey = Annotated[str, msgspec.Meta(pattern=r"\A\w+\Z")]  # it becomes a file name
 
@@ -54,7 +53,7 @@ class BackupPeers:
         shared_status.publish(BACKUPS, lambda: encode_summary(local_summary()))
         shared_status.publish(VAULTS, check_results)
         shared_status.publish(LEASES, lambda: token_records(self._data_dir))
-        cluster.add_handler(LEASE_TOKEN_PREFIX, self._on_token)
+        cluster.add_handler(Control.LEASE_TOKEN, self._on_token)
 
     def summary_of_leader(self) -> BackupSummary | None:
         """Returns None if there is no leader or it has not reported yet."""
@@ -79,7 +78,7 @@ class BackupPeers:
             return
         for member_id in self._cluster.members:
             if member_id != self._cluster.member_id:
-                self._cluster.send(member_id, LEASE_TOKEN_PREFIX + f"{key} {token}".encode())
+                self._cluster.send(member_id, Control.LEASE_TOKEN + f"{key} {token}".encode())
 
     def merge_tokens(self) -> None:
         """Stores the lease tokens that the other members report. Call once per second."""
@@ -97,7 +96,7 @@ class BackupPeers:
                 self._merged[member], self._has_merge_failed = report, False
 
     def _on_token(self, member: int, message: bytes) -> None:
-        key, _, token = message[len(LEASE_TOKEN_PREFIX) :].decode().partition(" ")
+        key, _, token = message[KIND_BYTES:].decode().partition(" ")
         if not key.isalnum():
             raise ValueError("invalid lease key")
         try:

@@ -25,7 +25,6 @@ from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob,
 from rewinddb.backup.service.images.backup_runner import BackupRunner, describe_backup
 from rewinddb.backup.service.images.delegation import Delegation
 from rewinddb.backup.service.images.local_capture import ServerData
-from rewinddb.backup.service.images.messages import REQUEST_PREFIX
 from rewinddb.backup.service.images.remote_requests import ImageRequestHandler
 from rewinddb.backup.service.issues import BackupIssues
 from rewinddb.backup.service.peer_log import PeerLog
@@ -50,6 +49,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.reql.context.env import Env
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.queue import Job, JobQueue, Work
@@ -193,7 +193,7 @@ class BackupService:
         )
         self._backups.set_servers(lambda: cluster.name, Delegation(cluster, self.context.sleeper, seconds).servers)
         self._image_requests = ImageRequestHandler(self.context, self._source, cluster.send, lambda: cluster.leader_id)
-        cluster.add_handler(REQUEST_PREFIX, self._image_requests.on_message)
+        cluster.add_handler(Control.IMAGE_REQUEST, self._image_requests.on_message)
 
     def connect_source(self, replicated: ReplicatedSource) -> None:
         self.replicated = self._backups.replicated = self.undos.replicated = replicated

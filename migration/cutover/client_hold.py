@@ -15,12 +15,11 @@ from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.members import CONFIRMS_RELEASE
 
 log = logging.getLogger("rewinddb.server")
 
-HOLD_REPORT: Final = CONTROL_PREFIX + b"H"  # followed by the ID of the hold or release
 HOLDING_CLIENTS: Final = "holding the queries of all clients for a change of owner"
 POLL_S: Final = 0.005
 REPORT_INTERVAL_S: Final = 0.1  # reports are repeated because messages may be lost
@@ -50,7 +49,7 @@ class ClientHold:
         self._since_s = 0.0
         self._reported_s = 0.0
         self._reports: dict[int, str] = {}  # the latest report of each member
-        members.add_handler(HOLD_REPORT, self._on_report)
+        members.add_handler(Control.HOLD_REPORT, self._on_report)
 
     def missing(self, attempt: str) -> list[int]:
         """On the leader: the members that have not reported that their clients are held and their writes finished."""
@@ -123,10 +122,10 @@ class ClientHold:
         if leader == self._members.member_id:
             self._reports[leader] = attempt
         elif leader is not None:
-            self._members.send(leader, HOLD_REPORT + attempt.encode())
+            self._members.send(leader, Control.HOLD_REPORT + attempt.encode())
 
     def _on_report(self, member: int, message: bytes) -> None:
-        self._reports[member] = message.removeprefix(HOLD_REPORT).decode()
+        self._reports[member] = message.removeprefix(Control.HOLD_REPORT).decode()
 
 
 def _release_id(job_id: str) -> str:

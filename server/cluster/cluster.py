@@ -25,13 +25,10 @@ from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
 from rewinddb.reql.context.responses import ATOM, SERVER_ADDRESS, QueryContext, Response
+from rewinddb.server.cluster.control_messages import CONTROL_PREFIX, KIND_BYTES, Control
 from rewinddb.server.cluster.health import member_health, member_metrics
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.member_status import (
-    CONTROL_PREFIX,
-    KIND_BYTES,
-    REMOVAL_NOTICE,
-    STATUS,
     MemberStatus,
     MemberStatuses,
     encode_status,
@@ -190,7 +187,10 @@ class Cluster:
         self._on_removed = on_removed
         self._leadership_transfer = LeadershipTransfer(node, replica, reactor)
         self._member_statuses = MemberStatuses(reactor.seconds, self.now_ms)
-        self._handlers: dict[bytes, Callable[[int, bytes], None]] = {}
+        self._handlers: dict[bytes, Callable[[int, bytes], None]] = {
+            Control.STATUS: self._on_status,
+            Control.REMOVAL_NOTICE: lambda member, message: self._on_removed(REMOVED_ERROR),
+        }
         self.every_second: Final = PeriodicTasks(
             self._send_status,
             self._update_own_document,
@@ -433,7 +433,7 @@ class Cluster:
         """Called after the Raft configuration has changed."""
         for member in self._documents.values():
             if self._has_left(member):
-                self._links.send_query(member.member_id, REMOVAL_NOTICE)
+                self._links.send_query(member.member_id, Control.REMOVAL_NOTICE)
         self._reactor.callLater(REMOVED_LINK_GRACE_S, self.connect)
         self._check_own_removal()
         self._reactor.callLater(0, self.reconcile)
@@ -465,25 +465,26 @@ class Cluster:
 
     def on_message(self, member: int, payload: bytes) -> None:
         """Handles a message that does not belong to Raft. Raises msgspec.DecodeError if it is malformed."""
-        if payload.startswith(STATUS):
-            status = self._member_statuses.on_status(member, payload)
-            self._update_address(member, status.address)
-            if status.is_disk_full:
-                self.on_disk_status()
-        elif payload.startswith(REMOVAL_NOTICE):
-            self._on_removed(REMOVED_ERROR)
-        elif not payload.startswith(CONTROL_PREFIX):
+        if not payload.startswith(CONTROL_PREFIX):
             self._forwarder.on_message(member, payload)
         elif payload[:KIND_BYTES] in self._handlers:  # else from a newer version
             self._handlers[payload[:KIND_BYTES]](member, payload)
 
-    def add_handler(self, kind: bytes, handler: Callable[[int, bytes], None]) -> None:
+    def add_handler(self, kind: Control, handler: Callable[[int, bytes], None]) -> None:
         """Registers `handler(member, message)` for messages of that kind. It may raise msgspec.DecodeError."""
+        if kind in self._handlers:
+            raise AssertionError(f"{kind.name} already has a handler")
         self._handlers[kind] = handler
 
     def send(self, member: int, message: bytes) -> bool:
-        """Sends a message that starts with MARK, on a best-effort basis. Returns False if there is no link."""
+        """Sends a control message, on a best-effort basis. Returns False if there is no link."""
         return self._links.send_query(member, message)
+
+    def _on_status(self, member: int, message: bytes) -> None:
+        status = self._member_statuses.on_status(member, message)
+        self._update_address(member, status.address)
+        if status.is_disk_full:
+            self.on_disk_status()
 
     def _update_address(self, member: int, address: str) -> None:
         """Reconnects to the address that a member reported, without waiting for its document to change."""

@@ -22,13 +22,11 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from rewinddb.consensus.node import Node
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX, KIND_BYTES
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 
 log = logging.getLogger("rewinddb.server")
 
 LINK_FEATURE: Final = "departures"
-REQUEST: Final = CONTROL_PREFIX + b"D"
-PERMIT: Final = CONTROL_PREFIX + b"E"  # followed by a `Permit`
 
 ARCHIVE_TIMEOUT_S: Final = 10.0
 PERMIT_TIMEOUT_S: Final = ARCHIVE_TIMEOUT_S + 3.0  # allows for an election
@@ -80,8 +78,8 @@ class Departures:
         self._permit: Permit | None = None
         self._closed_term: int | None = None  # while this member keeps the log closed
         self._has_left = False
-        cluster.add_handler(REQUEST, self._on_request)
-        cluster.add_handler(PERMIT, self._on_permit)
+        cluster.add_handler(Control.DEPARTURE_REQUEST, self._on_request)
+        cluster.add_handler(Control.DEPARTURE_PERMIT, self._on_permit)
 
     async def announce(self) -> None:
         """Notifies the other members that this one is stopping, and transfers leadership if the cluster continues."""
@@ -111,7 +109,7 @@ class Departures:
             if node.is_leader:
                 self._close_log()
             leader = node.leader_id
-            is_asked = leader is not None and not node.is_leader and cluster.send(leader, REQUEST)
+            is_asked = leader is not None and not node.is_leader and cluster.send(leader, Control.DEPARTURE_REQUEST)
             permit = self._valid_permit()
             if permit is not None and (permit is not earlier or not is_asked):
                 return permit.warnings
@@ -142,12 +140,12 @@ class Departures:
         if not self._node.is_leader:
             return
         if self._cluster.has_staying_quorum:
-            self._cluster.send(member, PERMIT + msgspec.msgpack.encode(Permit()))
+            self._cluster.send(member, Control.DEPARTURE_PERMIT + msgspec.msgpack.encode(Permit()))
             return
         if not self._cluster.is_stopping:  # otherwise `depart` closes it, once this server's queries have ended
             self._close_log()
         if (permit := self._valid_permit()) is not None:
-            self._cluster.send(member, PERMIT + msgspec.msgpack.encode(permit))
+            self._cluster.send(member, Control.DEPARTURE_PERMIT + msgspec.msgpack.encode(permit))
 
     def _close_log(self) -> None:
         if self._closed_term is None:
@@ -183,4 +181,4 @@ class Departures:
         if self._must_stay_closed() and node.last_index == last:
             self._permit = Permit(last, self._archive.warnings(last))
             for member in cluster.members.keys() - {cluster.member_id}:
-                cluster.send(member, PERMIT + msgspec.msgpack.encode(self._permit))
+                cluster.send(member, Control.DEPARTURE_PERMIT + msgspec.msgpack.encode(self._permit))

@@ -25,14 +25,12 @@ from rewinddb.proxy.forward import LEADERLESS_AFTER_MS
 from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.reql.context.responses import DoneCallback, WaitTimeout
 from rewinddb.reql.feeds.shared_change import RowChange
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.links import ClusterLinks
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX, KIND_BYTES
 from rewinddb.server.data.live.registry import Watched
 
 LINK_FEATURE: Final = "follower feeds"
 STREAMS_FEATURE: Final = "change streams"
-WATCH: Final = CONTROL_PREFIX + b"W"  # followed by (version, table IDs)
-WATCHED: Final = CONTROL_PREFIX + b"X"  # followed by that version
 MIN_ATTEMPTS: Final = 5  # to get a confirmation, however slowly a crowd of subscribers retries
 FORGET_AFTER_TICKS: Final = 10  # without a link to the member that has announced tables
 
@@ -130,13 +128,13 @@ class FollowerFeeds:
             self._announced, self._version = tables, self._version + 1
         for member in self._node.core.others:
             if self._links.has_feature(member, LINK_FEATURE):
-                self._links.send_query(member, WATCH + msgspec.msgpack.encode((self._version, tables)))
+                self._links.send_query(member, Control.WATCH + msgspec.msgpack.encode((self._version, tables)))
 
     def on_watch(self, member: int, message: bytes) -> None:
         version, tables = msgspec.msgpack.decode(message[KIND_BYTES:], type=tuple[int, frozenset[int]])
         self._set_tables(member, tables)
         if tables:
-            self._links.send_query(member, WATCHED + msgspec.msgpack.encode(version))
+            self._links.send_query(member, Control.WATCHED + msgspec.msgpack.encode(version))
 
     def on_watched(self, member: int, message: bytes) -> None:
         self._known_versions[member] = msgspec.msgpack.decode(message[KIND_BYTES:], type=int)

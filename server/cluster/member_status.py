@@ -13,11 +13,8 @@ import msgspec
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.storage_findings import StorageStatus
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 
-CONTROL_PREFIX: Final = b"\xc1"  # no MessagePack value starts with it, which distinguishes these messages from queries
-KIND_BYTES: Final = 2  # MARK and one letter for the message kind
-STATUS: Final = CONTROL_PREFIX + b"V"
-REMOVAL_NOTICE: Final = CONTROL_PREFIX + b"R"  # sent to a removed member, which Raft may no longer inform
 STATUS_TTL_S: Final = 5.0
 
 
@@ -64,7 +61,7 @@ _decoder: Final = msgspec.msgpack.Decoder(MemberStatus)
 
 
 def encode_status(status: MemberStatus) -> bytes:
-    return STATUS + _encoder.encode(status)
+    return Control.STATUS + _encoder.encode(status)
 
 
 class MemberStatuses:
@@ -78,8 +75,8 @@ class MemberStatuses:
         self._ahead_ms: dict[int, int] = {}
 
     def on_status(self, member: int, message: bytes) -> MemberStatus:
-        """Records a STATUS message. Raises msgspec.DecodeError."""
-        status = _decoder.decode(message[len(STATUS) :])
+        """Records a Control.STATUS message. Raises msgspec.DecodeError."""
+        status = _decoder.decode(message[KIND_BYTES:])
         self._received[member] = (self._seconds(), status)
         self._ahead_ms[member] = status.clock_ms - self._now_ms()
         return status

@@ -34,6 +34,7 @@ from rewinddb.proxy.forward import Forwarder
 from rewinddb.server import VERSION
 from rewinddb.server.cluster import departure, follower_feeds, view_routing
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.data_loss_guard import DataLossGuard
 from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.discovery_client import DiscoveryClient
@@ -267,8 +268,8 @@ class ClusterService:
             slow_seconds=lambda: self._slow_leader.slow_seconds(),
         )
         self.remote_tables = RemoteTables(self.cluster, forwarder, server_info, self._machine.catalog)
-        self.cluster.add_handler(follower_feeds.WATCH, feeds.on_watch)
-        self.cluster.add_handler(follower_feeds.WATCHED, feeds.on_watched)
+        self.cluster.add_handler(Control.WATCH, feeds.on_watch)
+        self.cluster.add_handler(Control.WATCHED, feeds.on_watched)
         forwarder.expects_leader = lambda: not self.cluster.is_stopping or self.cluster.has_staying_quorum
         self._renamer = MemberRenamer(
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)

@@ -6,15 +6,14 @@ A member reports only what it knows first-hand. Stale reports are ignored.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX, STATUS_TTL_S
-
-STATUS: Final = CONTROL_PREFIX + b"B"
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
+from rewinddb.server.cluster.member_status import STATUS_TTL_S
 
 
 class SharedStatus:
@@ -25,7 +24,7 @@ class SharedStatus:
         self._seconds = seconds
         self._subjects: dict[str, Callable[[], Any]] = {}
         self._received: dict[int, tuple[float, dict[str, Any]]] = {}
-        links.add_handler(STATUS, self._on_message)
+        links.add_handler(Control.SHARED_STATUS, self._on_message)
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None:
         """Sends `values()`, which MessagePack must be able to encode, to the other members on every tick."""
@@ -35,7 +34,9 @@ class SharedStatus:
         """Called once per second."""
         others = [member for member in self._links.members if member != self._links.member_id]
         if others:
-            message = STATUS + msgspec.msgpack.encode({name: values() for name, values in self._subjects.items()})
+            message = Control.SHARED_STATUS + msgspec.msgpack.encode(
+                {name: values() for name, values in self._subjects.items()}
+            )
             for member in others:
                 self._links.send(member, message)
 
@@ -54,5 +55,5 @@ class SharedStatus:
         }
 
     def _on_message(self, member: int, message: bytes) -> None:
-        values = msgspec.msgpack.decode(message[len(STATUS) :], type=dict[str, Any])
+        values = msgspec.msgpack.decode(message[KIND_BYTES:], type=dict[str, Any])
         self._received[member] = (self._seconds(), values)

@@ -17,7 +17,7 @@ from twisted.internet.threads import deferToThread
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.storage_findings import DIVERGENT
 from rewinddb.server import VERSION
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage
@@ -26,7 +26,6 @@ from rewinddb.server.integrity.history import Checkpoints
 from rewinddb.server.integrity.runner import CheckRunner
 from rewinddb.storage.rocks import RocksEngine
 
-MESSAGE: Final = CONTROL_PREFIX + b"c"
 POLL_S: Final = 0.05
 MAX_POLL_S: Final = 1.0
 SILENCE_S: Final = 15.0
@@ -95,7 +94,7 @@ class MemberChecks:
         self._replies: dict[int, tuple[float, Outcome]] = {}
         self._task = BackgroundTask("a check for the leader")
         self._request, self._outcome, self._requested_s = Request(id="", task=""), Outcome(id=""), 0.0
-        server.cluster.add_handler(MESSAGE, self._on_message)
+        server.cluster.add_handler(Control.STORAGE_CHECK, self._on_message)
 
     # -- the leader
 
@@ -108,7 +107,7 @@ class MemberChecks:
                 if member == cluster.member_id:
                     self._replies[member] = self._seconds(), self._answer(member, request)
                 else:
-                    cluster.send(member, MESSAGE + msgspec.msgpack.encode(request))
+                    cluster.send(member, Control.STORAGE_CHECK + msgspec.msgpack.encode(request))
             await self._runner.sleep(min(POLL_S + (self._seconds() - began_s) / 10, MAX_POLL_S))
             for member in waiting:
                 heard_s, reply = self._replies.get(member, (0.0, None))
@@ -121,12 +120,12 @@ class MemberChecks:
         return outcomes
 
     def _on_message(self, member: int, data: bytes) -> None:
-        message = _decoder.decode(data[len(MESSAGE) :])
+        message = _decoder.decode(data[KIND_BYTES:])
         if isinstance(message, Outcome):
             self._replies[member] = self._seconds(), message
         else:
             outcome = self._answer(member, message)
-            self._server.cluster.send(member, MESSAGE + msgspec.msgpack.encode(outcome))
+            self._server.cluster.send(member, Control.STORAGE_CHECK + msgspec.msgpack.encode(outcome))
 
     # -- each member
 

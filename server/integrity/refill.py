@@ -19,7 +19,7 @@ from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.service import CHECKS_STORAGE, ClusterService
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
@@ -29,7 +29,6 @@ from rewinddb.server.jobs.sleeper import Sleeper
 
 log = logging.getLogger("rewinddb.storage")
 
-REQUEST: Final = CONTROL_PREFIX + b"r"  # followed by the least log index of the snapshot
 POLL_S: Final = 0.1
 RESEND_S: Final = 3.0  # after a transfer, since requests from before its end may still arrive
 ADVICE_AFTER_S: Final = 5.0
@@ -57,7 +56,7 @@ class Refills:
         self._on_fatal = on_fatal
         self._source = 0
         self._receiver, self._sent_s = 0, -RESEND_S
-        server.cluster.add_handler(REQUEST, self._on_request)
+        server.cluster.add_handler(Control.REFILL_REQUEST, self._on_request)
 
     # -- the damaged member
 
@@ -123,7 +122,9 @@ class Refills:
 
     def _request(self, source: int) -> None:
         if not self._server.node.is_refilling:
-            self._server.cluster.send(source, REQUEST + msgspec.msgpack.encode(self._server.machine.applied_index))
+            self._server.cluster.send(
+                source, Control.REFILL_REQUEST + msgspec.msgpack.encode(self._server.machine.applied_index)
+            )
 
     def _restrict(self, finding: Finding, can_refill: bool) -> None:
         """Limits what a damaged member applies and serves.
@@ -148,7 +149,7 @@ class Refills:
 
     def _on_request(self, member: int, message: bytes) -> None:
         """Sends a snapshot to a damaged member that requests one, but only to one member at a time."""
-        log_index, now_s = msgspec.msgpack.decode(message[len(REQUEST) :], type=int), self._server.launcher.seconds()
+        log_index, now_s = msgspec.msgpack.decode(message[KIND_BYTES:], type=int), self._server.launcher.seconds()
         if self._links.snapshot_progress(member) or self._links.snapshot_progress(self._receiver):
             self._sent_s = now_s
         elif now_s - self._sent_s >= RESEND_S and self._server.node.applied_index >= log_index:

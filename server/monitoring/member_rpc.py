@@ -1,6 +1,6 @@
 """Sends short requests to the other members, such as for their statistics when a system table is read.
 
-    requester ──► REQUEST: ID, subject, about        responder ──► RESPONSE: ID, its statistics
+    requester ──► RPC_REQUEST: ID, subject, about        responder ──► RPC_RESPONSE: ID, its statistics
 
 All servers are queried in parallel, with a short timeout. A server that has not replied by then is omitted.
 """
@@ -17,10 +17,8 @@ from twisted.internet.defer import Deferred
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import DoneCallback, Fibers, WaitTimeout
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 
-REQUEST: Final = CONTROL_PREFIX + b"A"
-RESPONSE: Final = CONTROL_PREFIX + b"T"
 RPC_TIMEOUT_S: Final = 2.0
 
 CallMembers = Callable[[Any, str, str, Collection[str]], Mapping[str, Any]]
@@ -67,8 +65,8 @@ class MemberRpc:
         self._subjects: dict[str, Callable[[str], Any]] = {}
         self._pending: dict[int, _PendingCall] = {}
         self._last_request_id = 0
-        cluster.add_handler(REQUEST, self._on_request)
-        cluster.add_handler(RESPONSE, self._on_response)
+        cluster.add_handler(Control.RPC_REQUEST, self._on_request)
+        cluster.add_handler(Control.RPC_RESPONSE, self._on_response)
 
     def publish(self, subject: str, metrics: Callable[[str], Any]) -> None:
         """Registers the handler of a subject. `metrics(about)` returns a MessagePack value, or a Deferred of one."""
@@ -83,7 +81,7 @@ class MemberRpc:
             return {}
         self._last_request_id += 1
         request_id = self._last_request_id
-        request = REQUEST + _encoder.encode(MemberRequest(request_id, subject, about))
+        request = Control.RPC_REQUEST + _encoder.encode(MemberRequest(request_id, subject, about))
         pending = self._pending[request_id] = _PendingCall(members)
 
         def begin(done: DoneCallback) -> None:
@@ -100,13 +98,15 @@ class MemberRpc:
         return pending.results
 
     def _on_request(self, member: int, message: bytes) -> None:
-        request = _requests.decode(message[len(REQUEST) :])
+        request = _requests.decode(message[KIND_BYTES:])
         metrics = self._subjects.get(request.subject)
         if metrics is None:  # an unknown subject comes from a newer version
             return
 
         def respond(result: Any) -> None:
-            self._cluster.send(member, RESPONSE + _encoder.encode(MemberResponse(request.request_id, result)))
+            self._cluster.send(
+                member, Control.RPC_RESPONSE + _encoder.encode(MemberResponse(request.request_id, result))
+            )
 
         if isinstance(result := metrics(request.about), Deferred):
             result.addCallback(respond)
@@ -114,7 +114,7 @@ class MemberRpc:
             respond(result)
 
     def _on_response(self, member: int, message: bytes) -> None:
-        response = _responses.decode(message[len(RESPONSE) :])
+        response = _responses.decode(message[KIND_BYTES:])
         pending = self._pending.get(response.request_id)
         if pending is not None:
             pending.add_response(member, response.metrics)

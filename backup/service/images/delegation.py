@@ -11,9 +11,10 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from rewinddb.backup.service.images.image_servers import RemoteImageServer
-from rewinddb.backup.service.images.messages import PROGRESS_PREFIX, decode_progress, encode_request
+from rewinddb.backup.service.images.messages import decode_progress, encode_request
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.members import LEARNER, role_of
 from rewinddb.server.jobs.sleeper import Sleeper
 
@@ -30,7 +31,7 @@ class Delegation:
         self._seconds = seconds
         # By attempt ID, for as long as a job waits for the attempt.
         self._attempts: WeakValueDictionary[str, RemoteImageServer] = WeakValueDictionary()
-        cluster.add_handler(PROGRESS_PREFIX, self._on_progress)
+        cluster.add_handler(Control.IMAGE_PROGRESS, self._on_progress)
 
     def servers(self) -> list[RemoteImageServer]:
         """Returns the members to try, best first."""

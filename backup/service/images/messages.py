@@ -13,10 +13,7 @@ from typing import Any, Final
 
 import msgspec
 
-from rewinddb.server.cluster.member_status import CONTROL_PREFIX
-
-REQUEST_PREFIX: Final = CONTROL_PREFIX + b"I"
-PROGRESS_PREFIX: Final = CONTROL_PREFIX + b"J"
+from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 
 PREPARING: Final = "preparing"  # opening the vaults, catching up with the log, taking the checkpoint
 READY: Final = "ready"  # there is a checkpoint
@@ -96,18 +93,18 @@ _progress_decoder: Final = msgspec.msgpack.Decoder(ImageProgress)
 
 
 def encode_request(request: ImageRequest) -> bytes:
-    return REQUEST_PREFIX + _encoder.encode(request)
+    return Control.IMAGE_REQUEST + _encoder.encode(request)
 
 
 def encode_progress(report: ImageProgress) -> bytes:
-    return PROGRESS_PREFIX + _encoder.encode(report)
+    return Control.IMAGE_PROGRESS + _encoder.encode(report)
 
 
 def decode_request(message: bytes) -> ImageRequest:
-    """Decodes a message that starts with REQUEST_PREFIX. Raises msgspec.DecodeError."""
-    return _request_decoder.decode(message[len(REQUEST_PREFIX) :])
+    """Decodes a message that starts with Control.IMAGE_REQUEST. Raises msgspec.DecodeError."""
+    return _request_decoder.decode(message[KIND_BYTES:])
 
 
 def decode_progress(message: bytes) -> ImageProgress:
-    """Decodes a message that starts with PROGRESS_PREFIX. Raises msgspec.DecodeError."""
-    return _progress_decoder.decode(message[len(PROGRESS_PREFIX) :])
+    """Decodes a message that starts with Control.IMAGE_PROGRESS. Raises msgspec.DecodeError."""
+    return _progress_decoder.decode(message[KIND_BYTES:])

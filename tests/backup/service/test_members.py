@@ -6,10 +6,10 @@ from rethinkdb import r
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service import peer_log
-from rewinddb.backup.service.peers import LEASE_TOKEN_PREFIX
 from rewinddb.backup.vaults.archiving import archive_job
 from rewinddb.model.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
+from rewinddb.server.cluster.control_messages import Control
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
 
@@ -86,13 +86,13 @@ def test_failure_to_store_a_token_is_harmless(members, caplog):
     kept = beta.folder.path / "writers"
     names = {path.name for path in kept.iterdir()}
     with pytest.raises(ValueError, match="key"):
-        beta.cluster.on_message(1, LEASE_TOKEN_PREFIX + b"../identity writers/1")
+        beta.cluster.on_message(1, Control.LEASE_TOKEN + b"../identity writers/1")
     assert {path.name for path in kept.iterdir()} == names
     for path in kept.iterdir():
         path.unlink()
     kept.rmdir()
     kept.touch()
-    beta.cluster.on_message(1, LEASE_TOKEN_PREFIX + b"abc writers/1")
+    beta.cluster.on_message(1, Control.LEASE_TOKEN + b"abc writers/1")
     assert "member 1" in caplog.text
     leader.ask(r.table("t").insert({"id": 5}))
     leader.shipped()
@@ -179,3 +179,10 @@ def test_log_is_fetched_from_a_member_that_returns_in_time(members):
     _, timed_out, fetched = results
     expected = [[one.raft_term, one.index, one.data] for one in leader.log.store.entries(last - 1, last + 1, 1 << 20)]
     assert (timed_out, [record[1:] for record in msgspec.msgpack.decode(fetched)]) == (b"", expected)
+
+
+@pytest.mark.slow
+def test_second_handler_of_a_control_message_is_refused(members):
+    for kind in (Control.STATUS, Control.LEASE_TOKEN):
+        with pytest.raises(AssertionError, match=kind.name):
+            members.leader.cluster.add_handler(kind, print)

@@ -8,6 +8,7 @@ from hashlib import sha256
 
 from rewinddb.consensus.handshake import MAC_BYTES, KeyExchange
 from rewinddb.consensus.link_protocol import Channel, LinkHandshake, LinkIdentity, LinkRefused
+from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.join_protocol import (
     Invitation,
     JoinRequest,
@@ -74,3 +75,12 @@ def test_peer_discovery():
     server.receive(request)
     sent = client.hello, hello, request, server.encrypt_response(b"response")
     assert digest(*sent) == "16878b77449f5e28bf80ddff17679777055b102ace45216064f3191cacbb5a32"
+
+
+def test_control_messages_keep_their_letters():
+    released = (
+        "STATUS=V SHARED_STATUS=B REMOVAL_NOTICE=R RPC_REQUEST=A RPC_RESPONSE=T DEPARTURE_REQUEST=D DEPARTURE_PERMIT=E "
+        "WATCH=W WATCHED=X IMAGE_REQUEST=I IMAGE_PROGRESS=J LEASE_TOKEN=S FETCH_LOG=F FETCHED_LOG=G HOLD_REPORT=H "
+        "STORAGE_CHECK=c REFILL_REQUEST=r"
+    )
+    assert {kind.name: kind for kind in Control} == {one[:-2]: b"\xc1" + one[-1].encode() for one in released.split()}
