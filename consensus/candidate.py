@@ -12,6 +12,7 @@ from typing import Final
 from rewinddb.consensus import follower
 from rewinddb.consensus.messages import NO_MEMBER, EntryKind, Kind, Message
 from rewinddb.consensus.quorum import Vote
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.consensus.replication import broadcast_append, renew_lease
 from rewinddb.consensus.state import RaftState, Role, log
 from rewinddb.model.errors import Corrupt, NotLeader
@@ -34,8 +35,12 @@ def start_election(raft: RaftState, pre_vote: bool, context: bytes = b"") -> Non
     """Campaigns if this member is a promotable voter that has applied every committed configuration change."""
     if raft.role is Role.LEADER or not raft.is_promotable:
         return
-    if _has_unapplied_conf_change(raft):
-        log.info("member %x cannot campaign before it has applied a configuration change", raft.id)
+    try:
+        if _has_unapplied_conf_change(raft):
+            log.info("member %x cannot campaign before it has applied a configuration change", raft.id)
+            return
+    except Unreadable as error:
+        log.info("member %x cannot campaign while its log is unreadable: %s", raft.id, error)
         return
     campaign(raft, pre_vote, context)
 

@@ -7,6 +7,7 @@ Methods are called on the reactor thread. Sync callbacks may run on any thread.
 
 from __future__ import annotations
 
+import errno
 import struct
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -27,7 +28,7 @@ from rewinddb.consensus.messages import (
     encode_conf_state,
     limit_entries,
 )
-from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable
+from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable, Unreadable
 from rewinddb.model.errors import Corrupt, RewindError
 from rewinddb.wal.async_sync import AsyncSyncer
 from rewinddb.wal.files import Files
@@ -174,12 +175,17 @@ class LogStore:
         return self.read_synced(low, min(high, first), max_bytes)
 
     def read_synced(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Reads entries from disk; all must be synced. May be called from any thread. Raises Corrupt."""
+        """Reads entries from disk; all must be synced. May be called from any thread. Raises Corrupt, Unreadable."""
         try:
             records = self._reader.read(low, high, max_bytes)
         except (Corrupt, FileNotFoundError):
             self._on_unreadable()
             raise
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            self._on_unreadable()
+            raise Unreadable(error.errno, error.strerror, str(self.directory)) from error
         found = [Entry(index, raft_term, _KINDS[kind], data) for kind, raft_term, index, data in records]
         return limit_entries(found, max_bytes)
 

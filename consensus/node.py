@@ -41,6 +41,7 @@ from rewinddb.consensus.messages import (
     decode_conf_change,
 )
 from rewinddb.consensus.ports import Done, NoPeers, Reactor, Snapshots, StateMachine, Transport
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.consensus.waiters import DelayHook, EntryWaiters, ReadWaiters, as_indeterminate
 from rewinddb.model.errors import LeadershipLost, NotLeader, Overloaded, RewindError, StorageDamaged, Unfinished
 
@@ -55,6 +56,7 @@ DRAIN_STEP_S: Final = 0.01
 APPLY_BYTES: Final = 1 << 20  # entries applied per call; a backlog takes several calls and yields between them
 TIME_SLICE_S: Final = 0.005  # time slice after which the node yields to the reactor
 STALL_RETRY_S: Final = 0.005
+UNREADABLE_LIMIT_S: Final = 60.0  # how long the next entry to apply may be unreadable before the node fails
 LEADERSHIP_LOST: Final = "Leadership was lost before this was known to be committed."
 PAUSED: Final = "This server's storage is damaged, so it does not apply the log."
 _NORMAL: Final = EntryKind.NORMAL
@@ -137,6 +139,7 @@ class Node:
         self._is_wake_posted = False
         self._unapplied: deque[Ready] = deque()  # committed entries that wait for a stalled state machine
         self._is_retry_due = False
+        self._unreadable_index, self._unreadable_since_s = 0, 0.0
         self.is_installing = False  # a snapshot is replacing the data
         self.is_paused: bool = False  # it votes and appends, but neither applies nor releases the log
         self._pause_reason = PAUSED
@@ -393,6 +396,21 @@ class Node:
             self.fail_reads(self._pause_reason)
         if self._refill is not None:
             self._try_refill(self._refill)
+        if self.core.log.read_error is not None:
+            self._retry_reading(self.core.log.read_error)
+
+    def _retry_reading(self, error: Unreadable) -> None:
+        """Lets the core read the next entries to apply again. Raises the error once it has lasted."""
+        log_index, now_s = self.core.log.applying + 1, self._reactor.seconds()
+        if log_index != self._unreadable_index:
+            self._unreadable_index, self._unreadable_since_s = log_index, now_s
+            _log.warning("retrying log entry %d for up to %.0f seconds: %s", log_index, UNREADABLE_LIMIT_S, error)
+        elif now_s - self._unreadable_since_s >= UNREADABLE_LIMIT_S:
+            raise error
+        voters = self.core.tracker.membership.all_voters
+        if successors := [(match, member) for member, match in self.matches().items() if member in voters]:
+            self.transfer_leadership(max(successors)[1])  # a leader that cannot apply would stall the whole cluster
+        self.core.log.retry_reading()
 
     def _guard(self, call: Callable[..., object], *args: Any) -> None:
         """Runs a step of the core, and handles the `Ready` that follows."""

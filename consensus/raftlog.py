@@ -32,6 +32,10 @@ class Unavailable(RewindError):
     """The log does not reach this index yet."""
 
 
+class Unreadable(OSError):
+    """The device has failed a read of the log. That may pass, as when a network volume reconnects."""
+
+
 class SnapshotUnavailable(RewindError):
     """No snapshot is ready yet; the core retries later."""
 
@@ -46,7 +50,7 @@ class Storage(Protocol):
         """The state to start from: empty for a new member; the configuration as of the last snapshot."""
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Entries in [low, high) up to `max_bytes`, but at least one. Raises `Compacted` when `low` is gone."""
+        """Entries in [low, high) up to `max_bytes`, but at least one. Raises `Compacted` or `Unreadable`."""
 
     def term(self, index: int) -> int:
         """The term of an entry in [first_index - 1, last_index]. Raises `Compacted` or `Unavailable`."""
@@ -76,6 +80,7 @@ class RaftLog:
         "max_applying_bytes",
         "offset",
         "offset_in_progress",
+        "read_error",
         "snapshot",
         "snapshot_in_progress",
         "storage",
@@ -97,6 +102,8 @@ class RaftLog:
         self.max_applying_bytes = max_applying_bytes
         self.applying_bytes = 0
         self.applying_paused = False
+        self.read_error: Unreadable | None = None
+        """Has paused applying until `retry_reading`."""
 
     # -- reading
 
@@ -290,8 +297,20 @@ class RaftLog:
         """The next entries to apply, within the remaining `max_applying_bytes` budget."""
         if not self.has_next_committed(allow_unstable):
             return []
-        room = self.max_applying_bytes - self.applying_bytes
-        return self.slice(self.applying + 1, self.appliable_index(allow_unstable) + 1, room)
+        try:
+            return self.slice(
+                self.applying + 1,
+                self.appliable_index(allow_unstable) + 1,
+                self.max_applying_bytes - self.applying_bytes,
+            )
+        except Unreadable as error:
+            self.read_error, self.applying_paused = error, True
+            return []
+
+    def retry_reading(self) -> None:
+        """Ends the pause that a read error has caused."""
+        self.read_error = None
+        self.applying_paused = self.applying_bytes >= self.max_applying_bytes
 
     def accept_applying(self, index: int, size: int, allow_unstable: bool) -> None:
         """Marks entries up to `index` as handed out to be applied."""

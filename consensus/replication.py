@@ -7,7 +7,7 @@ entries are committed only indirectly, through such an entry.
 from __future__ import annotations
 
 from rewinddb.consensus.messages import UNLIMITED, Kind, Message, payload_bytes
-from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable
+from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable, Unreadable
 from rewinddb.consensus.state import RaftState, Role, log
 from rewinddb.consensus.tracker import Flow, Progress
 from rewinddb.model.errors import Corrupt
@@ -36,6 +36,8 @@ def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
             entries = raft_log.read_from(progress.next, raft.config.max_message_bytes)
     except (Compacted, Unavailable):
         return send_snapshot(raft, to, progress)
+    except Unreadable:
+        return False  # the member's reply to the next heartbeat causes another attempt
     except (Corrupt, FileNotFoundError):
         if progress.next > raft_log.applied:
             raise

@@ -179,7 +179,6 @@ def test_brief_read_error_under_writes_is_no_finding(tmp_path, count, readers):
     with running_servers(tmp_path, count) as servers:
         member, disk = servers.any(), SlowDisk(tmp_path)
         restart_on(disk, servers, member, "--readers", readers)
-        servers.wait_until_sound()  # a member stops if it cannot read the log that it has yet to apply
         for _ in range(2):
             with servers.under_load():
                 disk.fail()

@@ -34,9 +34,6 @@ LEFT_OUT = {
         "migration/test_cutover_crashes.py",
         "server/test_prometheus.py",
     ),
-    "it may fail the reads of a member that is still replaying its log, which stops it": (
-        "consensus/test_harmless_repairs.py::test_brief_read_error*3-0]",
-    ),
     "it measures the memory of processes": ("server/test_soak.py",),
 }
 """The tests that use more than a driver and the command line, by reason. A different answer is never a reason."""

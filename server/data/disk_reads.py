@@ -10,6 +10,7 @@ from typing import Final, cast
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import EntryKind
 from rewinddb.consensus.ports import StateMachine
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import SingleRowEffect
@@ -246,7 +247,10 @@ class PrefetchingMachine:
         log = self._log
         first = max(self._planned_index, self.applied_index, log.first_index() - 1) + 1
         while self._ahead_bytes(last) < LOOKAHEAD_BYTES and first <= log.last_index():
-            found = log.entries(first, log.last_index() + 1, LOOKAHEAD_BYTES)
+            try:
+                found = log.entries(first, log.last_index() + 1, LOOKAHEAD_BYTES)
+            except Unreadable:
+                return  # the node retries these entries when it has to apply them
             try:
                 load = self._disk.plan_entries([one.data for one in found if one.kind is EntryKind.NORMAL and one.data])
             except Corrupt:

@@ -16,6 +16,7 @@ from itertools import count
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
@@ -558,7 +559,10 @@ class Replica:
         """Whether the entry that is being applied holds writes of several queries."""
         if self._log.can_serve or self.past is None:
             return log_index in self.leadership.shared
-        [(_, payload)] = self.read_log(log_index, log_index, 0)  # another leader has proposed it
+        try:
+            [(_, payload)] = self.read_log(log_index, log_index, 0)  # another leader has proposed it
+        except Unreadable:
+            return False  # feeds then get its changes as those of one write, and applying continues
         effects = decode_stored(payload).effects if len(payload) < 4 * MAX_BATCH_BYTES else []
         return 1 < len(effects) <= MAX_BATCH_ROWS and len(OriginReader().read(log_index, effects)) == len(effects)
 

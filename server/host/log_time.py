@@ -104,6 +104,7 @@ class LogTime:
         persisted, self._boot = _read(file), boot()
         offset = persisted.offset if persisted is not None and persisted.boot == self._boot != "" else None
         newest, next_index = newest_timestamp_ms(store, store.last_index()), store.last_index() + 1
+        self._end_at_start, self._newest_at_start_ms = self._log_end(), newest
         self.clock = LogClock(uptime(), system(), newest, offset, [] if persisted is None else persisted.unsure)
         self._settings = [] if persisted is None else persisted.began[-MAX_CLOCK_SETTINGS:]
         if offset is None:
@@ -168,7 +169,14 @@ class LogTime:
     def leadership_changed(self) -> None:
         """Call when this server is elected, before it timestamps an entry."""
         if self._node.is_leader:
-            self.clock.on_elected(self._uptime(), newest_timestamp_ms(self._store, self._store.last_index()))
+            # An election must not depend on a read of the disk, and only entries from after the start are cached.
+            newest_ms = self._newest_at_start_ms
+            if self._log_end() != self._end_at_start:
+                newest_ms = newest_timestamp_ms(self._store, self._store.last_index())
+            self.clock.on_elected(self._uptime(), newest_ms)
+
+    def _log_end(self) -> tuple[int, int]:
+        return self._store.last_index(), self._store.term(self._store.last_index())
 
     def tick(self) -> None:
         """Follows the leader's clock or checks the system clocks. Call every second."""

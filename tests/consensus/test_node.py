@@ -25,7 +25,7 @@ from rewinddb.consensus.messages import (
     Snapshot,
     encode_conf_change,
 )
-from rewinddb.consensus.node import APPLY_BYTES, LEADERSHIP_LOST, STALL_RETRY_S, Node, NodeListeners
+from rewinddb.consensus.node import APPLY_BYTES, LEADERSHIP_LOST, STALL_RETRY_S, UNREADABLE_LIMIT_S, Node, NodeListeners
 from rewinddb.consensus.raftlog import SnapshotUnavailable
 from rewinddb.consensus.tracker import Flow
 from rewinddb.model.errors import (
@@ -977,6 +977,69 @@ def test_restarted_member_catches_up(reactor, group):
     third.begin()
     reactor.advance(2.0)
     assert third.machine.payloads == first.machine.payloads == [b"%d" % number for number in range(20)]
+
+
+def fail_read(*_):
+    raise OSError(errno.EIO, "Input/output error")
+
+
+def restart_unreadable(member):
+    """Restarts a member that has flushed nothing. Its log opens, and then fails reads until `del member.disk.pread`."""
+    member.crash(random.Random(1))
+    member.starts = False
+    member.begin()
+    member.disk.pread = fail_read
+    member.node.start()
+
+
+def commit_each(reactor, leader, *payloads):
+    for payload in payloads:
+        propose(leader, payload, [])
+        reactor.advance(0.3)
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_replay_continues_after_a_brief_read_error(reactor, request, is_alone):
+    members = [request.getfixturevalue("alone")] if is_alone else request.getfixturevalue("group").members
+    commit_each(reactor, members[0], b"a", b"b")
+    restart_unreadable(member := members[-1])
+    reactor.advance(5.0)
+    assert (member.fatal, member.machine.payloads) == ([], [])
+    del member.disk.pread
+    reactor.advance(5.0)
+    commit_each(reactor, members[0], b"c")
+    assert (member.fatal, member.machine.payloads) == ([], [b"a", b"b", b"c"])
+
+
+def test_lasting_read_error_stops_the_replay(reactor, alone):
+    commit_each(reactor, alone, b"a", b"b")
+    restart_unreadable(alone)
+    reactor.advance(UNREADABLE_LIMIT_S - 1)
+    assert alone.fatal == []
+    reactor.advance(2.0)
+    assert "Input/output error" in str(*alone.fatal)
+
+
+def test_leader_sends_entries_after_a_brief_read_error(reactor, group):
+    first, _, third = group.members
+    group.links.cut = {3}
+    commit_each(reactor, first, b"a", b"b")
+    first.store._shrink_cache(0, first.node.last_index)
+    first.disk.pread = fail_read
+    group.links.cut = set()
+    reactor.advance(1.0)
+    assert (first.fatal, third.machine.payloads) == ([], [])
+    del first.disk.pread
+    reactor.advance(1.0)
+    assert third.machine.payloads == [b"a", b"b"]
+
+
+def test_leader_that_cannot_read_its_next_entry_transfers_leadership(reactor, group):
+    first = group.leader
+    first.store._cache_limit, first.disk.pread = 0, fail_read
+    commit_each(reactor, first, b"a")
+    reactor.advance(1.0)
+    assert (first.fatal, first.machine.payloads, group.leader.machine.payloads) == ([], [], [b"a"])
 
 
 def test_slowest_match(reactor, group, alone):

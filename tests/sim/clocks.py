@@ -53,6 +53,9 @@ class Log:
         """0 if it is empty."""
         return len(self.payloads)
 
+    def term(self, index: int) -> int:
+        return 1
+
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
         """The entries in [low, high)."""
         found = enumerate(self.payloads[low - 1 : high - 1], low)

@@ -6,6 +6,7 @@ import shutil
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import orjson
 import pytest
@@ -14,6 +15,7 @@ from rethinkdb.ast import ReQLEncoder
 from twisted.internet.task import Clock
 
 from rewinddb.consensus.messages import Entry, EntryKind
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind, encode
 from rewinddb.model.errors import Overloaded, ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.keys import primary_key_bytes
@@ -466,3 +468,12 @@ def test_follower_loads_the_old_rows_of_later_entries_together(cold, monkeypatch
         follower.apply([(entry.index, entry.data)])
     assert read_bytes() - before < BLOCK_BYTES // 2
     assert server.machine.store.count(server.table_id) == ROWS - len(SCATTERED)
+
+
+def test_follower_applies_an_entry_although_it_cannot_read_ahead(cold):
+    server = cold()
+    payload = encode([(DELETE_ROW, server.table_id, primary_key_bytes(SCATTERED[0]))], 0)
+    log = Log(server.machine.applied_index + 1, [payload])
+    log.entries = Mock(side_effect=Unreadable)
+    PrefetchingMachine(server.machine, server.disk, log, lambda: False).apply([(log.all[0].index, payload)])
+    assert server.machine.store.count(server.table_id) == ROWS - 1

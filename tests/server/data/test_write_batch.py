@@ -1,7 +1,10 @@
 """Batching of single-row hard writes into one log entry."""
 
+from unittest.mock import Mock
+
 import pytest
 
+from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, decode
 from rewinddb.model.errors import NotLeader, Overloaded
 from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS
@@ -51,6 +54,12 @@ def test_shared_entries_are_tracked_until_applied(world):
     Run(commit, replica, [put(b"d"), put(b"e")], "hard")
     assert [replica.is_shared(log_index) for log_index in (1, 2, 3)] == [True, False, False]
     log.apply()
+    assert not replica.is_shared(1)
+
+
+def test_follower_takes_an_entry_that_it_cannot_read_again_for_one_write(world):
+    log, _, replica = world
+    log.can_serve, replica.past = False, Mock(entries=Mock(side_effect=Unreadable))
     assert not replica.is_shared(1)
 
 
