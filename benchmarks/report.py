@@ -129,10 +129,14 @@ def _machine() -> str:
 
 
 def _measure(command: str, commit: str) -> str:
-    """Returns a benchmark's output, followed by how it was measured. The manual names its usual machine only once."""
-    machine = f"{_machine()} with Python {platform.python_version()}"
-    is_usual = f"it was measured on {machine}." in " ".join((ROOT / QUERIES).read_text(encoding="utf-8").split())
-    method = f"Measured at commit {commit}" + ("" if is_usual else f" on {machine}")
+    """Returns a benchmark's output, followed by how it was measured. The manual names its usual setup only once."""
+    usual = " ".join((ROOT / QUERIES).read_text(encoding="utf-8").partition("\n## ")[0].split())
+
+    def unless_usual(word: str, part: str) -> str:
+        return "" if re.search(rf" {re.escape(part)}[ .]", usual) else f" {word} {part}"
+
+    method = f"Measured at commit {commit}{unless_usual('on', _machine())}"
+    method += unless_usual("with", f"Python {platform.python_version()}")
     output, arguments = "", [sys.executable, "-m", *shlex.split(f"benchmarks.{command}")]
     environment = os.environ | {"REWINDDB_PREVIOUS": ""}  # the manual has no comparisons with earlier releases
     with subprocess.Popen(arguments, stdout=subprocess.PIPE, encoding="utf-8", cwd=ROOT, env=environment) as process:
@@ -143,7 +147,8 @@ def _measure(command: str, commit: str) -> str:
     if process.returncode or not output:
         raise click.ClickException(f"`python -m benchmarks.{command}` failed, so its figures were not written.")
     if BINARY and RETHINKDB in output:
-        method += f" beside {RETHINKDB} {subprocess.check_output([BINARY, '--version'], text=True).split()[1]}"
+        version = subprocess.check_output([BINARY, "--version"], text=True).split()[1]
+        method += unless_usual("beside", f"{RETHINKDB} {version}")
     click.echo(f"\n{method}.")
     return f"{output.strip()}\n\n{method}:\n`python -m benchmarks.{command}`."
 
