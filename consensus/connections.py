@@ -294,10 +294,14 @@ class PeerConnection(TwistedProtocol):
         if size > self._limits.frame_bytes:
             _log.error("dropped a frame of %d bytes, which exceeds the limit of %d", size, self._limits.frame_bytes)
             return False
+        # The direct write is only for an idle link. It would otherwise overtake queued frames, or land between the
+        # slices of a large one.
         if size <= SLICE_BYTES and self._sliced is None and not self._send_queue and not self._is_paused:
             self._write(self._handshake.outgoing.pack(channel, payload))
             return True
         if channel is Channel.PING:
+            # Behind a long queue, a ping would time out on a healthy link. It can go first, because a frame gets its
+            # sequence number only when it leaves the queue.
             self._send_queue.appendleft((channel, payload))
         elif self.queued_bytes and self.queued_bytes + size > self._limits.buffer_bytes:
             return False
@@ -386,7 +390,7 @@ class OutgoingConnection(PeerConnection):
     def __init__(self, link: OutgoingLink) -> None:
         super().__init__(link.links, link.member_id)
         self._link = link
-        self._is_ping_outstanding = False  # a ping is outstanding
+        self._is_ping_outstanding = False
 
     def on_authenticated(self) -> None:
         self._link.on_connected(self)
@@ -449,6 +453,8 @@ class IncomingConnection(PeerConnection):
         """Whether this connection is from a different process than `hello`, and that process is still pinging."""
         mine = self._handshake.hello
         is_other = mine is not None and process_of(mine) != process_of(hello)
+        # After a power failure, the old connection stays open here, but is silent, so the restarted member may replace
+        # it. A running original keeps pinging, so a copy of its data directory is refused.
         return is_other and self._reactor.seconds() - self._last_received_s < 2 * self._limits.ping_interval_s
 
     def _send_transfer_reply(self, data: bytes) -> None:
@@ -493,6 +499,7 @@ class IncomingConnection(PeerConnection):
         if self._receiver is not None:
             self._receiver.close()
         peer = self.peer
+        # A replaced connection closes after the new one has been registered, and must not remove that.
         if peer is not None and links.incoming.get(peer.member_id) is self:
             del links.incoming[peer.member_id]
             _log.info("the link from member %d was closed: %s", peer.member_id, problem)

@@ -176,9 +176,16 @@ class RaftCore(RaftState):
         """Moves to the message's term, except for a pre-vote. Returns False if the message must be ignored."""
         kind = message.kind
         if (kind is Kind.VOTE or kind is Kind.PRE_VOTE) and message.context != candidate.TRANSFER_CONTEXT:
+            #     A (leader) ──── B ──── C        C cannot reach A, and campaigns
+            #
+            # B's vote could elect C while A still serves reads under its lease. So B ignores candidates for an election
+            # timeout after it has heard from A. `hold_votes_ticks` keeps that promise across a restart. A transfer is
+            # exempt, because the leader has given up its lease for it.
             follows = self.leader_id != NO_MEMBER and self.election_elapsed < self.config.election_ticks
             if self.config.check_quorum and (follows or self.hold_votes_ticks):
                 return False
+        # A pre-vote and its approval carry a term that has not begun. Adopting it would let a member that cannot win
+        # depose a healthy leader.
         if kind is Kind.PRE_VOTE or (kind is Kind.PRE_VOTE_REPLY and not message.reject):
             return True
         leads = kind is Kind.APPEND or kind is Kind.HEARTBEAT or kind is Kind.SNAPSHOT
@@ -304,6 +311,8 @@ class RaftCore(RaftState):
         entries = raft_log.next_unstable() if raft_log.entries else []
         committed = raft_log.next_committed(not is_async) if raft_log.applying < raft_log.committed else []
         after_sync = self.messages_after_sync
+        # A member's own vote and its own copy of an entry count towards a quorum only once they are on disk, like those
+        # of any other member. They are therefore messages to itself, which `synced` delivers.
         own: list[Message] = []
         if after_sync:
             if len(after_sync) == 1 and after_sync[0].to == self.id:
@@ -316,6 +325,8 @@ class RaftCore(RaftState):
         ready = Ready(
             self._changed_soft_state(),
             hard_state,
+            # must_sync: a member that forgot its vote could vote twice in one term, and elect two leaders. A lost
+            # commit index is simply learned again.
             bool(entries)
             or (
                 hard_state is not None

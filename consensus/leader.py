@@ -88,6 +88,8 @@ def _overloaded(raft: RaftState) -> Overloaded:
 
 def _conf_change_problem(raft: RaftState, change: ConfChange) -> str:
     """The reason why a configuration change cannot be proposed now, or an empty string."""
+    # Changes go one at a time, so that the old and the new quorum overlap. If {A, B, C} added D and E at once, {A, B}
+    # and {C, D, E} could each elect a leader.
     if raft.pending_conf_index > raft.log.applied:
         return f"the change at index {raft.pending_conf_index} may not be applied yet (applied: {raft.log.applied})"
     if raft.tracker.membership.is_joint and change.changes:
@@ -109,6 +111,8 @@ def on_append_reply(raft: RaftState, message: Message) -> None:
     if message.reject:
         _on_rejection(raft, message, progress)
         return
+    # A reply without news is a duplicate, except during probing. A member that was reported unreachable may already
+    # have every entry, and would otherwise stay in that state until the next write.
     if not progress.try_update(message.index) and not (progress.match == message.index and progress.flow is Flow.PROBE):
         return
     is_own = message.sender == raft.id
@@ -140,6 +144,14 @@ def _on_rejection(raft: RaftState, message: Message, progress: Progress) -> None
     The member's hint is its last index whose term is at most our term at the probed index. Indexes where our term is
     above the hint's term cannot match either, so each term in the log costs at most one probe.
     """
+    # The numbers are the Raft terms of the entries:
+    #
+    #     log index    1  2  3  4  5  6  7
+    #     leader       1  1  4  4  4  4  6
+    #     member       1  1  2  2  2
+    #
+    # The member rejects the probe at 6, with the hint (index 5, term 2). Its earlier entries have no higher term than
+    # 2, so none can equal one of term 4. The next probe is at 2, which saves the round trips for 5, 4 and 3.
     hint = message.hint
     if message.log_term:
         hint, _ = raft.log.conflict_by_term(hint, message.log_term)
@@ -155,6 +167,7 @@ def on_heartbeat_reply(raft: RaftState, message: Message) -> None:
     if progress is None:
         return
     record_reply(raft, message, progress)
+    # If all appends in flight were lost, no reply will ever free the window. The heartbeat's reply permits another.
     progress.flow_paused = False
     if progress.match < raft.log.last_index or progress.flow is Flow.PROBE:
         send_append(raft, message.sender)
@@ -229,6 +242,8 @@ def _confirm_read(raft: RaftState, message: Message) -> None:
     if raft.tracker.is_singleton or (raft.config.lease_reads and has_lease(raft)):
         respond_to_read(raft, message, raft.log.committed)
         return
+    # Without a lease, this member may have been replaced without knowing it, and lack the new leader's writes. Only
+    # replies to a heartbeat that is sent after the read has arrived can rule that out.
     raft.reads.add(message, raft.log.committed)
     raft.reads.acknowledge(raft.id, raft.reads.context())
     broadcast_heartbeat(raft)

@@ -196,6 +196,7 @@ class SlicedFrame:
 
     def step(self, size: int) -> bytes:
         """Processes up to `size` payload bytes. Returns the next bytes to send: none until the MAC is complete."""
+        # The MAC precedes the payload on the wire, so there are two passes: one to compute it, and one to send.
         part = self._view[self._at : self._at + size]
         self._at += len(part)
         if self._head:
@@ -278,6 +279,7 @@ class FrameCodec:
         buffer += data
         while len(buffer) >= _HEADER_BYTES:
             length, channel, mac = _HEADER.unpack_from(buffer)
+            # Checked before the payload arrives, or a stranger could announce 4 GiB and have them buffered.
             if length > self.max_bytes:
                 raise LinkBroken(f"Received a frame of {length} bytes; the limit is {self.max_bytes}.")
             end = _HEADER_BYTES + length
@@ -379,6 +381,8 @@ class LinkHandshake:
 
     def _take(self, message: _HandshakeMessage, payload: bytes, answer: Callable[[bytes], object]) -> None:
         if isinstance(message, Refusal):
+            # A dismissal makes this server exit, so whatever answers on a member's port must not be able to forge one.
+            # The MAC covers this handshake's hello and its nonce, so a recorded dismissal is useless too.
             if message.mac and self._secret.is_valid(message.mac, _refusal_text(self._own_bytes, message.reason)):
                 raise Dismissed(message.reason[:500])
             raise LinkRefused(f"The other server refuses the link: {message.reason[:500]}")
@@ -391,6 +395,7 @@ class LinkHandshake:
             return
         if self._other is None:
             raise LinkBroken("Received a proof before a hello.")
+        # Each proof names its side. Otherwise a listener without the secret could return the dialer's proof as its own.
         peer_role = b"listener" if self._dialed_member else b"dialer"
         if not self._secret.is_valid(message.mac, self._labelled(b"proof of the " + peer_role)):
             raise LinkRefused("The other server does not know this cluster's secret.")
@@ -440,6 +445,8 @@ class LinkHandshake:
         return Proof(self._derive(b"proof of the " + role))
 
     def _finish(self, other: Hello) -> None:
+        # Both directions number their frames from 0. With a single key, a frame could be reflected to its sender, and
+        # two large frames would share a one-time key.
         from_dialer, from_listener = self._derive(b"key of the dialer"), self._derive(b"key of the listener")
         own_key, their_key = (from_dialer, from_listener) if self._dialed_member else (from_listener, from_dialer)
         self.outgoing.use_key(own_key, self._max_bytes)

@@ -123,6 +123,7 @@ class PeerLink:
         self.status.is_up, self.status.problem = False, problem
         if self._is_open:
             self.snapshot_sender.tick(self.links.reactor.seconds())
+            # The random factor keeps the members that lost a peer together from retrying together.
             delay = self._backoff.next_delay_s() * random.uniform(0.5, 1.0)
             self._retry = self.links.reactor.callLater(delay, self.connect)
 
@@ -149,6 +150,8 @@ class PeerLink:
         if message.kind is _SNAPSHOT:
             self.snapshot_sender.start(message, self.links.reactor.seconds())
         elif message.kind is _APPEND and self.connection is not None and (self._held or is_catching_up(message)):
+            # If new entry 900 overtook the held entries 500 to 899, the member would reject it, and the leader would
+            # have to probe again. Heartbeats do overtake them, so that throttling causes no election.
             self._held.append(message)
             self._release()
         else:
@@ -158,6 +161,7 @@ class PeerLink:
         connection = self.connection
         if connection is None or not connection.send(RAFT_CHANNEL, encode_message(message)):
             self.status.dropped += 1
+            # The leader sends entries without waiting for replies, and all that follow a lost one will be rejected.
             if message.kind is Kind.APPEND and message.entries:
                 self.links.unreachable(self.member_id)
 
@@ -262,6 +266,7 @@ class PeerLinks:
     ) -> None:
         if tls is None and not identity.secret:
             raise BadSetting("Links between servers need the cluster's secret, or TLS with certificates on both sides.")
+        # Two copies of a data directory have the same member ID and server ID. Only this token distinguishes them.
         self.identity = replace(identity, process=secrets.token_hex(8))
         self._member = member
         self.reactor: NetworkReactor = reactor
@@ -346,6 +351,7 @@ class PeerLinks:
             if link is not None:
                 link.send(message)
             elif message.kind is Kind.SNAPSHOT:
+                # The core sends a member no entries while its snapshot is pending, so it must learn of this loss.
                 self.reactor.callLater(0, partial(self.member.report_snapshot, message.to, delivered=False))
 
     def on_peer_connected(self, member_id: int) -> None:

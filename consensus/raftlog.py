@@ -4,6 +4,10 @@ Entries stay in memory until storage has synced them, and only then are they rea
 
 Invariant: an entry is never dropped from memory while an older write of the same index may still reach the disk after
 it.
+
+    first_index            offset              offset_in_progress        last_index
+    ├─ synced, in storage ─┼─ being written ───┼─ not yet handed out ────┤
+                           └─────────────── in `entries` ────────────────┘
 """
 
 from __future__ import annotations
@@ -142,6 +146,7 @@ class RaftLog:
 
     def is_up_to_date(self, index: int, raft_term: int) -> bool:
         """Whether a log ending with the given entry is at least as up to date as this one."""
+        # Length alone would favor a cut-off leader: the terms 1 1 1 1 must lose to 1 2, whose end may be committed.
         return raft_term > self.last_term or (raft_term == self.last_term and index >= self.last_index)
 
     def read_from(self, low: int, max_bytes: int) -> list[Entry]:
@@ -167,6 +172,7 @@ class RaftLog:
         if size >= max_bytes:
             return stored
         fresh = limit_entries(self.entries[: high - offset], max_bytes - size)
+        # `limit_entries` returns one entry even beyond the limit, but `stored` already provides the required one.
         if len(fresh) == 1 and size + len(fresh[0].data) + ENTRY_OVERHEAD_BYTES > max_bytes:
             return stored
         return stored + fresh
@@ -218,10 +224,18 @@ class RaftLog:
         if not self.matches(previous, previous_term):
             return None
         agreed = previous + len(entries)
+        # Only a conflict truncates the log. A delayed copy of the message with entry 3 must not remove entries 4 and 5,
+        # which this member may have acknowledged since.
         for position, entry in enumerate(entries):
             if not self.matches(entry.index, entry.raft_term):
                 self.append(entries[position:])
                 break
+        #     log index    1  2  3  4
+        #     leader       1  1  3  3     Raft terms; committed up to 4
+        #     this log     1  1  2  2
+        #
+        # A message that ends at entry 2 proves nothing about the rest. Taking over the leader's commit index would
+        # apply two entries that are about to be replaced.
         self.commit_to(min(committed, agreed))
         return agreed
 
@@ -255,6 +269,8 @@ class RaftLog:
     def stable_to(self, index: int, raft_term: int) -> None:
         """Drops entries up to `index` from memory. They are synced, and no older write of them is in flight."""
         position = index - self.offset
+        # While entry 5 of term 2 was being synced, a new leader may have replaced it with entry 5 of term 3. The
+        # acknowledgement of the first must not make the second count as synced.
         if position < 0 or position >= len(self.entries) or self.entries[position].raft_term != raft_term:
             return
         del self.entries[: position + 1]

@@ -6,6 +6,14 @@
 Conflicts are decided by what later writes changed, never by whether the current value happens to match. Every undo
 records in the log which fields of which writes it reverted (`Reverted`), so no write is reverted twice, and a write
 that was reverted does not stand in the way of undoing an older one.
+
+For example, a targeted write has changed a price from 10 to 0. Three values decide the outcome:
+
+    before  after  later writes  now   result
+    10      0      none          0     10
+    10      0      35            35    a conflict
+    10      0      35, then 0    0     a conflict, since somebody has chosen 0
+    10      0      10            10    nothing to do
 """
 
 from __future__ import annotations
@@ -255,6 +263,8 @@ class HistoryBuilder:
     def _separate_insertion(self, run: WriteRun, row: RowText, position: int) -> WriteRun:
         """Returns the run that a write continues. An insertion has its own, unless the row is deleted again."""
         runs = self.history.runs
+        # `--field` leaves insertions alone. If "insert with price 10" and "set the price to 0" were one run, it would
+        # be an insertion with price 0, and the wrong price would stay.
         if row is None and run is self._after_insertion:
             runs.pop()
         elif row is not None and run.before is None and run.after is not None:
@@ -445,6 +455,10 @@ class _RowUndo:
 
     def _undos_in_effect(self, path: Path) -> dict[int, int]:
         """`_reverted_at` for all runs, by their first position."""
+        #     write W ── undo U1 of W ── undo U2 of U1
+        #
+        # W is in effect again. Going from the newest undo to the oldest, U2 marks U1 as reverted before U1 is reached,
+        # so U1's records are skipped. The running undo is the newest of all.
         positions: dict[int, int] = {}
         undone_fields: dict[int, set[Path]] = {undo.first: set() for undo in self._undos}
         for position, reverts in ((LATEST, self._reverted_undos), *((one.first, one.reverts) for one in self._undos)):
@@ -494,6 +508,10 @@ class _RowUndo:
 
     def _undos_that_count(self, parts: Sequence[tuple[Path, int]]) -> _LaterWrites:
         """The changes of later undos, except where they only cancel writes that are later, too, or reverted `parts`."""
+        #     price    10 ──A──► 0 ──B──► 5 ──undo of B──► 0
+        #
+        # B and its undo cancel out, so A can be reverted without a conflict. An undo that also reverted A or an older
+        # write does count.
         found, run = _LaterWrites(), self._run
         for undo in self._undos:
             if undo.first <= run.last:
@@ -535,6 +553,8 @@ class _RowUndo:
         undone = [one for one in self._run.reverts if _overlap(one.path, path)]
         if undone and all(map(self._is_targeted, undone)):
             return True
+        # A stock went from 10 to 11, an undo returned it to 10, and a sale lowered it to 9. The sale must not make a
+        # repeated `--delta` subtract again, so only a replacement counts as a change of a counter.
         changed = self._later.last_replaced(path) if self._is_counter(path) else self._later.last_changed(path)
         return self._still_reverted_at(path) > changed
 
@@ -555,13 +575,16 @@ class _RowUndo:
         change = self._later.changed.get(path)
         if path in self._later_undos.changed:
             change = combine_changes(change, self._later_undos.changed[path])
+        # Unless a later write has replaced the value, try each way of reverting that keeps the later writes.
         if path not in self._conflicts and (change is None or change.kind != FieldChangeKind.REPLACED):
             if is_plain_object(before) and is_plain_object(after) and is_plain_object(now):
                 return self._object(before, after, now, path)
             if not self._later.touches(path) and not self._later_undos.touches(path) and is_same(after, now):
                 return self._revert(path, before)
+            # With `--ignore updated_at`, an inserted row is deleted even if that field has changed since.
             if is_plain_object(after) and is_plain_object(now) and self._is_selection_untouched(after, now, path):
                 return (path and self._object({}, after, now, path)) or self._revert(path, before)
+            # The run created {"city": "Rome"}, and a later write added "zip". Only the city is removed.
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 if now and not after:  # nothing is left of an empty object that others have filled
                     self._record_unchanged(path)
@@ -571,9 +594,11 @@ class _RowUndo:
                 return rest or self._revert(path, MISSING)
             if self._is_counter(path) and (number := subtract_delta(before, after, now)) is not None:
                 return self._revert(path, number)
+            # The run changed the price of the first item, and a later write that of the second.
             if self._has_same_items(before, after, now, path, change):
                 items = enumerate(zip(before, after, now, strict=True))
                 return [self._value(*values, (*path, str(at))) for at, values in items]
+            # The run made ["a", "b"] into ["b"], and a later write appended "c". The result is ["a", "b", "c"].
             if change is not None and not any(_is_prefix(path, other) for other in self._conflicts):
                 merged = merge_array(before, after, now, change.items)
                 if merged is not None:

@@ -153,7 +153,7 @@ class _Wait:
         self.timer: DelayedCall | None = None
 
     def done(self, error: BaseException | None = None, value: Any = None) -> Callable[[], bool] | None:
-        """Wakes the fiber. Returns a check for whether it is still busy (`answers.IsBusy`)."""
+        """Wakes the fiber. Returns a check for whether it is still busy (`responses.IsBusy`)."""
         if self.is_over:
             return None
         self.is_over = True

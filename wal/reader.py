@@ -11,6 +11,10 @@ the position recorded by `wal.synced_end` is also corrupt.
 The last group is rewritten before it is synced and used, because the previous process may have exited after a failed
 sync. Linux then marks the group's pages clean even if they never reached the disk: they stay readable from the page
 cache, and later syncs skip them.
+
+    group 1     group 2     group 3
+    [ok ok]     [ok ok]     [ok BAD ok]     torn: the pages of one write reach the disk in any order
+    [ok ok]     [ok BAD]    [ok ok ok]      corrupt: group 3 proves that group 2 was synced
 """
 
 from __future__ import annotations
@@ -234,6 +238,7 @@ def add_segment(opened: OpenedLog, segment: Segment, decoded: DecodedSegment, is
             decoded.valid_end,
             f"the record there does not match its checksum, while later ones (from offset {decoded.later}) do",
         )
+    # Acknowledged records that the disk has replaced with zeros look exactly like the unused end of a segment.
     if is_last and opened.synced is not None and (segment.number, decoded.valid_end) < opened.synced:
         raise Corrupt(
             f"The log is damaged: file {segment.path}, offset {decoded.valid_end}: its records end there,"
@@ -262,6 +267,7 @@ def _check_header(opened: OpenedLog, segment: Segment, decoded: DecodedSegment) 
         raise corruption_error(
             segment.path, 0, f"the segment begins with entry {decoded.records[0].log_index + 1}, unlike its name"
         )
+    # Consecutive log indexes do not prove that the previous segment is whole, since it may have ended with a vote.
     if opened.segments and head.previous_end != opened.segments[-1].end:
         before = opened.segments[-1]
         raise corruption_error(
@@ -284,6 +290,8 @@ def _repair_tail(files: Files, handle: int, opened: OpenedLog, segment: Segment,
     """Truncates the last segment's torn tail, if any, and syncs what the previous process may have left unsynced."""
     if decoded.stop_reason is StopReason.TORN:
         opened.broken.append(_copy_tail(files, handle, segment))
+        # Intact records may follow the torn one. If they stayed, a new group that ends where one of them begins would
+        # make it part of the log again.
         write_zeros(files, handle, segment.end, files.size(handle), _ZERO_BYTES)
         _log.warning(
             "truncated a torn tail of the log: file %s, offset %d; the bytes are kept in %s",
@@ -346,6 +354,8 @@ class EntryReader:
         anchors = self._map.anchors(low, _ANCHOR_BATCH)
         if not anchors or anchors[0].log_index > low:
             raise Corrupt(f"Entry {low} is missing from the log.", DAMAGE_HINT)
+        # The next anchor says where to stop, because the file may continue with entries that Raft has since replaced.
+        # The last anchor of a full batch has no known successor, so it only serves as that bound.
         following = [*anchors[1:], None] if len(anchors) < _ANCHOR_BATCH else anchors[1:]
         handle, number = -1, -1
         try:

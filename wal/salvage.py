@@ -5,6 +5,14 @@ also hold the membership, or the caller confirms it. Otherwise there is no plan,
 
 A segment that is still needed keeps its name and offsets. Its start is replaced by a header, the membership and a
 RESTART record, whose payload pads it up to the first record that is kept.
+
+With rows that are flushed up to entry 50:
+
+    damaged     header  ...  40  BAD  42           43  ...  50  51  52
+    salvaged    header  membership  RESTART at 42  43  ...  50  51  52
+
+Entry 42 is given up too, because Raft needs the index and term of the entry before the first. If entry 51 were damaged
+instead, there would be no plan.
 """
 
 from __future__ import annotations
@@ -72,6 +80,7 @@ def plan_salvage(directory: Path, flushed_index: int, is_membership: Callable[[b
     starts = [at for at, one in enumerate(segments) if one.first_index <= flushed_index + 1]
     if len(log_ids) > 1 or not starts:
         return None
+    # Damage in an old segment needs no rewriting, because each segment begins with a copy of the Raft state.
     for at in starts[1:]:
         if state := _intact_state(segments[at:], decoded[at:], flushed_index):
             return Salvage([one.path for one in segments[:at]], None, state.first_index)
@@ -88,6 +97,7 @@ def _intact_state(segments: Sequence[Segment], decoded: Sequence[DecodedSegment]
     """Returns the state of these segments if they are a whole log, with a vote, that continues from `index`."""
     directory, last = segments[0].path.parent, segments[-1]
     opened = OpenedLog(directory, None, [], [], state := LogState(), read_synced_end(OsFiles(), directory))
+    # The numbers span more files than there are, so a segment in between is missing.
     if last.number - segments[0].number >= len(segments):
         return None
     with suppress(Corrupt):
@@ -116,9 +126,11 @@ def _without_damage(
         return None
     log_index, raft_term, skipped = base
     memberships = [one for one in before + after if one.kind == Kind.CONF_STATE and one.log_index <= flushed_index]
+    # The damage may have swallowed a later change of membership, so a record from before it needs confirmation.
     if not memberships or not (memberships[-1] in after or is_membership(memberships[-1].payload)):
         return None
     header = Record(Kind.SEGMENT, 0, segment.first_index - 1, SegmentHeader(log_id, 0, 0).encode())
+    # Only a vote after the damage is surely the latest. With an older one, this member could vote twice in a term.
     vote = [one for one in after[:skipped] if one.kind == Kind.HARD_STATE][-1:]
     head = b"".join(encode(record, number, 0) for record in (header, *vote, memberships[-1]))
     kept = start + [*offsets, length][skipped]

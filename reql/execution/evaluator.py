@@ -237,7 +237,7 @@ class CompiledQuery:
 
 
 class ReqlEvaluator:
-    """Implements `answers.Evaluator`, with caches of compiled shapes and parsed queries."""
+    """Implements `responses.Evaluator`, with caches of compiled shapes and parsed queries."""
 
     def __init__(self, world: World, new_compiler: Callable[[Callable[[], object]], Compiler] = Compiler) -> None:
         self._world = world

@@ -24,7 +24,7 @@ from rewinddb.reql.streams.row_sources import Stream
 
 
 class FeedCursor:
-    """Implements `answers.ChangefeedCursor` for a query with changefeeds."""
+    """Implements `responses.ChangefeedCursor` for a query with changefeeds."""
 
     __slots__ = ("_direct", "_empty_after_s", "_env", "_left", "_limits", "_squash_s", "_stream", "_was_full")
 
@@ -48,12 +48,15 @@ class FeedCursor:
 
     def _wait_and_collect(self) -> Response:
         max_rows, max_bytes, _ = self._limits.later
+        # The rest of a full batch may be in `_left`, where it makes no feed ready. Waiting first would hold it back
+        # until the next write.
         if self._was_full:
             response = self._collect(max_rows, max_bytes)
             if response.items or response.kind is not PARTIAL:
                 return response
         began_s = self._env.world.now_s()
         while True:
+            # A filter may drop every change that ended the wait. The timeout still counts from the first wait.
             if not self._wait(began_s):
                 return Response(PARTIAL, [], self._notes(), cursor=self)
             response = self._collect(max_rows, max_bytes)
@@ -70,11 +73,13 @@ class FeedCursor:
                 if not is_woken and direct.is_streaming_changes and direct.feed.waits_for_round(wake):
                     return None
                 body = direct.body(self._limits.max_rows, self._limits.max_bytes)
+                # None means that the changes need evaluation. An empty body means that none was for this reader.
                 if body != b"":
                     return NEEDS_FIBER if body is None else body
             direct.feed.listen(wake)
             return None
         feeds = self._env.feeds
+        # One part of a union has woken the cursor, and the other parts still hold the callback.
         if is_woken:
             self.unlisten()
         if _is_any_ready(feeds):
@@ -164,6 +169,8 @@ class FeedCursor:
                 feed.watch_half_full(lambda: done(None))
 
         while (rest_s := until_s - env.world.now_s()) > 0:
+            # Many updates of one row squash into one change, and need not end the interval. Updates of many rows do
+            # not shrink, and are sent early so that the queue does not overflow.
             if half_full := [feed for feed in feeds if feed.queued_count * 2 > feed.limit]:
                 if not half_full[0].condense_step():
                     return

@@ -105,6 +105,12 @@ def check_replayable(env: Env, position: Position, progress: Progress, until: in
     if needs_old_rows or progress.next_entry < env.data.retained.replay_first_index():
         env.data.retained.prepare_replay(progress.next_entry, is_inherited)
     check_retained(env, progress.next_entry)
+    # A log index alone cannot show that the server has lost entries and written others:
+    #
+    #     the subscriber saw    ── 90 ── 100            stretch a
+    #     after a rollback      ── 90 ── 100 ── 120     stretch b from entry 91 on
+    #
+    # Resuming after 100 would keep ten lost changes in the subscriber's copy, and skip ten new ones.
     if position.stretch_id and not is_listed:
         raise refusal(
             f"log entry {position.log_index} of the position is not part of this server's history, which may have been "
@@ -136,6 +142,10 @@ def _knows_erased_keys(env: Env, table_id: int, first: int, until: int) -> bool:
         for one in ERASURE_LIST.all(env.data.catalog).values()
         if one.log_index >= first and table_id in dict(one.tables)
     ]
+    #     position ── delete of row 7 ── erasure of row 7
+    #
+    # The erasure found no row to delete, and the vault hides the key of the earlier delete. No entry can then make the
+    # subscriber remove row 7, so the replay has to fail.
     unnamed = {digest for one in erasures for digest in one.keys.digests}
     for one in erasures:
         for _, writes in row_writes(env, table_id, one.log_index, min(one.log_index, until)):
@@ -163,6 +173,7 @@ def past_changes(
     old_rows = OldRows(env, table_id, after.next_entry)
 
     def is_due(log_index: int, ordinal: int) -> bool:
+        # A subscriber can stop within an entry, or between the elements of one change. Such a change is still due.
         return (log_index, ordinal, ALL) > after
 
     def entries() -> Iterator[tuple[int, list[RowWrite]]]:
@@ -217,6 +228,7 @@ def _batches(
 def erasure_list(env: Env) -> Callable[[], ErasureList]:
     """Returns a function that returns the current list, which may grow while a slow client reads."""
     catalog = env.data.catalog
+    # The list only grows, so its length serves as its version.
     of_length = lru_cache(maxsize=1)(lambda length: ErasureList(ERASURE_LIST.all(catalog).values()))
     return lambda: of_length(len(catalog.documents(ERASURE_LIST.name)))
 

@@ -7,6 +7,14 @@ several key spaces.
 
 Invariant: a feed receives every change whose old or new row it selects. It may receive others, since it still evaluates
 its query on each of them. It receives each change once.
+
+A thousand feeds on `filter({"room": ...})` share one key space, in which a routing key is the room and the primary key:
+
+    the feed of room 1     all keys that begin with key(1)
+    the feed of room 2     all keys that begin with key(2)
+    row 7 moves there      from key(1) + key(7) to key(2) + key(7)
+
+That write takes two lookups. The first feed reports a removal, the second an addition, and the others do not run.
 """
 
 from __future__ import annotations
@@ -102,6 +110,8 @@ class RangeSet:
             if bucket is None:
                 continue
             by_low, by_high = bucket
+            # A range contains the key if it has begun and not yet ended. Each list answers one half of that, so the
+            # shorter answer is checked for the other half.
             begun, ended = bisect_right(by_low, key, key=_LOW), bisect_right(by_high, key, key=_HIGH)
             candidates = by_low[:begun] if begun <= len(by_high) - ended else by_high[ended:]
             found += [keys for keys in candidates if keys[0] <= key < keys[1]]
@@ -187,6 +197,8 @@ def distribute(routers: Iterable[Router], changes: list[SharedChange]) -> dict[F
         for concerned in by_router:
             for channel in concerned[at]:
                 received = routed.setdefault(channel, [])
+                # The old and the new row usually lead to the same channel. They are adjacent in `owners`, so a
+                # repetition can only be the last item.
                 if not received or received[-1] is not change:
                     received.append(change)
     return routed

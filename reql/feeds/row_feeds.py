@@ -62,6 +62,7 @@ class RowChangeFeed(SharingFeed):
         feed = self.feed
         if self._output_key is None or feed.group is None or feed.group.size == 1 or feed.backlog or self._expanding:
             return False
+        # Squashing spans all pending links, so its output is that of one link only if no other is pending.
         return self.is_streaming_changes and (self.options.squash_s is None or feed.at.next is feed.tail)
 
     def texts(self, env: Env) -> list[bytes] | None:
@@ -81,6 +82,8 @@ class RowChangeFeed(SharingFeed):
         if self._is_literal and not self._filters:
             return True
         env = self._env
+        # The backlog calls this outside the reader's fiber, but with the same `env`. If that fiber is suspended in the
+        # filter of another row, its variables must still be there when it continues.
         slots, fibers, stored = env.slots.copy(), env.fibers, env.stored
         env.fibers, env.stored = NoFiber(TimeoutError, MAX_YIELDS_PER_CHANGE), None
         try:
@@ -191,6 +194,8 @@ class RangeFeed(RowChangeFeed):
         live = env.data
         try:
             while True:
+                # Initial rows come from the state at which the feed began, since the feed reports all later writes as
+                # changes. The view is set for each chunk, because the steps after `changes` share this `env`.
                 env.data = self._view
                 try:
                     rows = stream.chunk(env)
@@ -222,6 +227,8 @@ class RangeFeed(RowChangeFeed):
                     before, after = min(before, 1), min(after, 1)
             old = self._transform(change.old()) if before and change.old_text is not None else None
             new = self._transform(change.new()) if after and change.new_text is not None else None
+            # Under `get_all("a", "b", index="tags")`, a row whose tags go from ["a", "b"] to ["a"] was in the range
+            # twice, and is now there once. The subscriber gets one change and one removal.
             both = min(before, after)
             if both and not order.equal(old, new):
                 out += [self.options.pair(old, new)] * both

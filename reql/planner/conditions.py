@@ -3,6 +3,11 @@
 The analysis reads raw terms and evaluates nothing. `key_sets` turns its result into the keys that a row may have.
 
 Invariant: every row that passes the predicate satisfies the condition. The predicate may require more.
+
+A part that is not understood becomes UNKNOWN, which is always safe, because the predicate still tests each candidate:
+
+    (row["a"] == 1) & (row["b"] > row["c"])     AllOf(a == 1, UNKNOWN)     an index on `a` finds the candidates
+    (row["a"] == 1) | (row["b"] > row["c"])     AnyOf(a == 1, UNKNOWN)     any row may pass
 """
 
 from __future__ import annotations
@@ -281,6 +286,7 @@ class _Function:
     def _mark_dependent(self, raw: Any, depth: int) -> bool:
         if raw.__class__ in _SCALARS or raw.__class__ is Parameter:
             return False
+        # A predicate that is too deep spends the whole budget, so that `of` rejects it like one that is too large.
         self._terms_left -= 1 if depth < MAX_DEPTH else MAX_TERMS
         parts: list[Any] = []
         if raw.__class__ is dict:
@@ -316,16 +322,20 @@ class _Function:
             return presence_condition([literal(one) for one in parts[1:] if not _has_parameter(one)], subject)
         found: list[Condition] = []
         if len(parts := _unequal_terms(raw)) == 2:
+            # `match` returns null if nothing matches, so `x.match(p) != None` requires the same as `x.match(p)`.
             if plain_arguments(parts[0], Term.MATCH) and id(parts[1]) not in self._dependent:
                 return Defaulted((self.condition(parts[0]),), parts[1], is_null_test=True)
             found += self._compare(parts[0], Term.NE, parts[1]) + self._compare(parts[1], Term.NE, parts[0])
         if len(parts := plain_arguments(raw, Term.MATCH)) == 2:
             found += self._compare(parts[0], Term.MATCH, parts[1])
+        # The row may be on either side, and comparisons chain: `r.lt(1, row["a"], 9)` gives a > 1 and a < 9.
         for operator, converse in _CONVERSES:
             for left, right in pairwise(plain_arguments(raw, operator)):
                 found += self._compare(left, operator, right) + self._compare(right, converse, left)
         if sequence_and_values := plain_arguments(raw, Term.CONTAINS):
             sequence, *values = sequence_and_values
+            # `r.expr([1, 2]).contains(row["a"])` lists the values of a field. `row["tags"].contains("x")` requires an
+            # element, which a multi index can find.
             for value in values:
                 found += self._compare(value, Term.CONTAINS, sequence)
                 found += [
@@ -366,6 +376,7 @@ class _Function:
         parts = [self._subject_argument(argument) for argument in plain_arguments(raw, term)]
         if not parts or any(part is None for part in parts):
             return None
+        # An index on `row.get_field("a")` must also serve a filter on `row["a"]`.
         if term == Term.GET_FIELD and parts[-1].__class__ is Literal and parts[-1].kind is str:
             term = Term.BRACKET
         return (term, *parts)

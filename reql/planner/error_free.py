@@ -2,6 +2,12 @@
 
 Invariant: if a row has the required shape and the tests reject it, then so does the predicate, without an error. A
 non-existence error counts as a rejection.
+
+Routing skips a feed for rows that its filter rejects, and must not hide an error by doing so. For the row {"room": 2,
+"n": "x"}:
+
+    (row["room"] == 1) & (row["n"] + 1 > 0)     is false before the addition, so the feed can be routed by `room`
+    (row["n"] + 1 > 0) & (row["room"] == 1)     fails, so the feed must receive the rows of every room
 """
 
 from __future__ import annotations
@@ -116,5 +122,6 @@ class ErrorFreeTests:
         parts = plain_arguments(raw, Term.BRACKET) or plain_arguments(raw, Term.GET_FIELD)
         if len(parts) != 2 or parts[1].__class__ is not str or (parent := self._path(parts[0])) is None:
             return None
+        # `row["a"]["b"]` fails if `a` is a number. Such a row does not fit the shape, and so reaches every feed.
         self._objects.add(parent)
         return (*parent, parts[1])

@@ -3,6 +3,11 @@
 Invariant: if a row satisfies the condition, the value of each subject is one of its keys, or lies in one of its ranges.
 A range may also span values that have no key, which indexes omit: objects, geometry, and arrays with those or null.
 Null and a missing value have stand-in keys, so unions and intersections also tell which subjects a row must have.
+
+    row["a"] == 1                         the key of 1
+    row["a"] < 5                          all keys below that of 5, which include null, but not a missing value
+    row["a"].default(0) < 5               the same, and a missing value
+    (row["a"] == 1) | (row["b"] == 2)     no restriction, since either field may have any value; see `alternatives`
 """
 
 from __future__ import annotations
@@ -69,6 +74,8 @@ class KeySet(NamedTuple):
         found = [MISSING_KEY] if MISSING_KEY in self.keys else []
         if self.has(NULL_KEY):
             found.append(NULL_KEY)
+        # Objects sort between numbers and strings. So `a > 5` is true for {"a": {}}, a row that the index omits,
+        # whereas `5 < a < 9` stays among the numbers.
         if not all(any(first <= low and high <= last for first, last in _GAPLESS) for low, high in self.ranges):
             found.append(OTHER_KEY)
         return found
@@ -169,6 +176,7 @@ def key_sets(condition: Condition, operands: Operands) -> KeySets:
         found = key_sets(part, operands)
         if condition.is_null_test:
             return found
+        # In `(right["b"] == left["a"]).default(False)`, a left row without `a` makes the test false for every row.
         if not found and isinstance(part, Comparison) and operands.is_absent(part.operand):
             found = {operands.subject(part): KeySet(frozenset())}
         return {at: KeySet(one.keys, one.ranges, (*one.rules, Rule.CONDITION_DEFAULT)) for at, one in found.items()}
@@ -219,6 +227,8 @@ class _ArrayComparison(NamedTuple):
         values = list(takewhile(_has_key, value[: len(parts)]))
         if not values or not all(part.__class__ is tuple and part for part in parts):
             return None
+        # If only a leading part of the arrays is used, the rest may break a tie. `[a, b] > [1]` holds for a = 1, so it
+        # must become `a >= 1`.
         return cls(
             parts, operator if len(values) == len(value) == len(parts) else _CLOSED.get(operator, operator), values
         )
@@ -229,6 +239,7 @@ class _ArrayComparison(NamedTuple):
         return self._case(0, _CLOSED.get(self.operator, self.operator))
 
     def cases(self) -> list[KeySets]:
+        # `[a, b] >= [1, 2]` has the cases `a > 1`, and `a == 1 and b >= 2`.
         last, strict = len(self.values) - 1, _STRICT.get(self.operator, self.operator)
         return [self._case(at, self.operator if at == last else strict) for at in range(last + 1)]
 
@@ -333,6 +344,7 @@ def _compared_keys(operator: int, value: Any, may_be_equal: bool = False) -> Key
         if operator == Term.CONTAINS:
             return _listed_keys(value) if value.__class__ is list else None
         if operator == Term.MATCH:
+            # Without its last byte, the terminator, the key of "ab" is a prefix of the key of "abc".
             prefix = literal_prefix(value) if value.__class__ is str else ""
             return (
                 KeySet(frozenset(), (prefix_range(index_key_bytes(prefix)[:-1]),), (Rule.PREFIX,)) if prefix else None

@@ -118,6 +118,8 @@ class OneKeyRead(PlannedRead):
             return None
         index, [(key, end)] = path.index, path.ranges
         assert index is not None
+        # An entry is the index key followed by the primary key. Under one index key, entries are thus in the order of
+        # the table scan, and the scan's position converts to an entry and back.
         entries = key if keys[0] == ALL_KEYS[0] else key + keys[0], end if keys[1] == ALL_KEYS[1] else key + keys[1]
         source.prefetch(env, index.index_id, entries, limit, reverse, with_rows=True)
         rows, count, last = env.data.scan_index_rows(index.index_id, source.table.table_id, *entries, limit, reverse)
@@ -167,9 +169,13 @@ class CheapestRead(PlannedRead):
             self._current, self._is_final = chosen, True
             return
         self._current = None if estimates.sparsest is None else OneKeyRead(source, estimates.sparsest)
+        # A single key needs no list of candidates. If there is no other kind of plan, a larger budget would only refine
+        # the choice among them.
         is_compared = budget >= FIRST_BUDGET and all(map(is_one_key, estimates.plans))
         self._is_final = budget >= most or is_compared or not estimates.plans
         self._budget = budget * BUDGET_GROWTH
+        # If half of the rows match, `filter(...).limit(1)` ends within a few rows of the scan, long before all
+        # candidates are collected. Scanning in proportion to the budget limits the waste whichever way is cheaper.
         if self._stops_early:
             self._rows_to_scan = self._budget // ENTRIES_PER_SCANNED_ROW
         elif budget >= FIRST_BUDGET and not env.records_reads:
@@ -185,6 +191,7 @@ class CheapestRead(PlannedRead):
         if keys is None:
             return None
         plan.report(env, self._source)
+        # The paths of a union may name a row twice, and ranges name rows in the order of their index.
         return KeyList(self._source, sorted(set(keys)))
 
 

@@ -63,6 +63,8 @@ def _index_plan(rule: Rule, index: Index, keys: KeySet, omitted: Sequence[Range]
 def _multi_plan(index: Index, subject: Subject, restricted: KeySets) -> Plan | None:
     """A multi index has the elements of an array, and any other value as it is. It lists no omitted rows."""
     rule, keys = Rule.INDEX_KEYS, restricted.get(subject)
+    # The index can answer `tags == "a"`, but not `tags == ["a", "b"]`: that row is stored under "a" and under "b", and
+    # no entry has the whole array.
     if keys is None or keys.has_arrays or keys.stand_ins():
         rule, keys = Rule.ELEMENT, restricted.get(element_of(subject))
     if keys is None or keys.stand_ins():
@@ -79,6 +81,8 @@ def _compound_plan(index: Index, subject: Subject, restricted: KeySets, primary:
     sets = [restricted.get(part, ANY_VALUE) for part in parts]
     stand_ins = {one for part, keys in zip(parts, sets, strict=True) if part != primary for one in keys.stand_ins()}
     omitted: list[Range] = []
+    # {"owner": 7, "due": null} passes `filter({"owner": 7})`, but has no key in the index [owner, due]. Without the
+    # lists of omitted rows, creating that index would change the query's result.
     if not stand_ins <= {OTHER_KEY}:
         omitted += _compound_keys(COMPOUND_ABSENT, sets).key_ranges()
     if OTHER_KEY in stand_ins:
@@ -92,6 +96,9 @@ def _compound_plan(index: Index, subject: Subject, restricted: KeySets, primary:
 
 def _compound_keys(listed: bytes, sets: Sequence[KeySet]) -> KeySet:
     """The keys of arrays with these elements: in the index itself, or in the list with the prefix `listed`."""
+    # Single values multiply the prefixes, and the first range ends them, because later components are not contiguous
+    # within it. On [a, b, c], `a in (1, 2) and b > 5 and c == 0` reads (1, above 5) and (2, above 5). The filter then
+    # checks `c`.
     prefixes = [listed + b"A"]
     for keys in sets:
         if keys.ranges and listed == COMPOUND_OTHER:  # OTHER_KEY does not sort as its values do

@@ -1,4 +1,12 @@
-"""Plans a scan of a table or an index at its first read, from what the terms after it have said that they need."""
+"""Plans a scan of a table or an index at its first read, from what the terms after it have said that they need.
+
+For `filter({"org": 1}).order_by("t").limit(20)`, a table scan tries these in turn:
+
+1. Read an index on [org, t] or `t` in order, until 20 rows have passed (`sorted_reads`). This gives up if `org` has
+   so few rows that sorting them is cheaper.
+2. Read the candidates of an index on `org`, and leave their order to the sort (`reads`).
+3. Read all rows.
+"""
 
 from __future__ import annotations
 
@@ -77,6 +85,7 @@ class ScanRequest:
             rivals = partial(self._filter_plans, env, source) if restricted or required.alternatives else None
             rows_read = env.rows_read
             if (rows := first_rows(env, source, ordered, required, rivals)) is not None:
+                # An index on `t` alone finds the page of one `org`, but may pass over many rows of others.
                 if env.rows_read - rows_read > MAX_WASTE * order.limit:
                     self.advise(env, source)
                 return None, rows
@@ -132,6 +141,7 @@ class ScanRequest:
         if len(alternatives) > MAX_ALTERNATIVES:
             return []
         choices = [ready_plans(env, filter_plans(source.indexes(), keys)) for keys in alternatives]
+        # `a == 1 or b == 2` needs both indexes. With one, the rows that match only the other field would be lost.
         return [union_plan([_best(env, source, plans) for plans in choices], self.filters)] if all(choices) else []
 
 

@@ -2,6 +2,14 @@
 
 The plans treat an index as one list of all rows, in which a missing or null value has its stand-in (`plan.Segment`).
 Each entry ends with the primary key, and so does each order, since a sort is stable.
+
+For `filter({"shop": "a"}).order_by("price").limit(10)`, an entry of the index [shop, price] divides like this, in the
+encoding of `model/keys`:
+
+    A  key("a")  key(price)  00  key(id)
+    └─ prefix ─┘ └─ parts ─┘     primary key
+
+The filter fixes the shop, so the entries with that prefix are already in the order of the price.
 """
 
 from __future__ import annotations
@@ -50,6 +58,8 @@ def order_plans(
         if (path := _path(subject, known.primary, restricted, keys)) is not None
     ]
     if len(found) > 1:
+        # Prefer the index of which the filters fix the most components. Among equals, take one that leaves no ties to
+        # sort, and then the one that covers the most sort keys.
         found.sort(key=lambda one: (-len(one[1].fixed), not one[1].is_total, -one[1].runs[-1][0]))
     return [_plan(index, path, known.primary, restricted, alternatives, filters, order) for index, path in found]
 
@@ -70,11 +80,16 @@ def _path(
     stand_ins = [() if part == primary else restricted.get(part, ANY_VALUE).stand_ins() for part in parts]
     has_other = any(OTHER_KEY in allowed for allowed in stand_ins)
     if not is_compound:
+        # Omitted rows are stored beyond all keys, but sort among them: missing < false < null < 0. Each list is
+        # therefore read as if its entries began with the stand-in. Objects have no such single position.
         segments = [Segment(prefix_range(key), key, LISTS[key]) for key in stand_ins[0] if key != OTHER_KEY]
         unordered = prefix_range(LISTS[OTHER_KEY]) if has_other else None
         return SortedPath(prefix, fixed, parts, stand_ins, runs, is_total, [*segments, _ALL_KEYS], unordered)
     may_be_absent = [MISSING_KEY in allowed or NULL_KEY in allowed for allowed in stand_ins]
     segments = [Segment((prefix + LOWEST, prefix + HIGHEST) if parts else prefix_range(prefix))]
+    # With the parts [price, stock], a row without a stock is omitted whatever its price, so the list of absent rows
+    # must be merged into the whole range. The same holds if a fixed value is null. If only the price may be absent, the
+    # list matters only from "missing" to null, and a page among the numbers never opens it.
     if any(may_be_absent[1:]) or not all(restricted[part].only_key for part in fixed):
         segments.insert(0, Segment(prefix_range(prefix), b"", COMPOUND_ABSENT))
     elif any(may_be_absent):
@@ -87,6 +102,8 @@ def _runs(
     parts: Sequence[Subject], primary: Subject, restricted: KeySets, keys: Sequence[tuple[Subject, bool]]
 ) -> list[tuple[int, bool]]:
     """Matches the parts of an entry with the sort keys, of which those that have only one value may be left out."""
+    # For entries (a, b, c, id), `order_by("a", "b", r.desc("c"))` gives [(2, False), (3, True), (4, False)]: ascending
+    # up to the second part, descending by the third, and ties in the order of the primary key.
     runs: list[tuple[int, bool]] = []
     count = 0
     for subject, is_descending in keys:
@@ -116,6 +133,8 @@ def _plan(
     if len(order.keys) > 1 and path.runs[-1][0] > 1:
         rules.append(Rule.SORT_KEYS)
     ranges = [_bounds(path, primary, restricted)]
+    # The cursor `price > 5 or (price == 5 and id > 7)` as a whole only says price >= 5, so each page would read all
+    # rows with that price again. The ranges of its two cases join into one that begins after the entry (5, 7).
     for cases in alternatives:
         allowed = merged([_bounds(path, primary, case, restricted) for case in cases])
         overlaps = [(max(one[0], two[0]), min(one[1], two[1])) for one in ranges for two in allowed]

@@ -5,6 +5,15 @@ is read in the direction of the next key that differs, and so on.
 
 Invariant: sorting the rows that are found gives the same first rows as sorting all that pass the filters. The sort is
 stable, so ties are in primary key order in both directions, whereas a descending index scan reverses them.
+
+Take `order_by(r.desc("t")).limit(3)`, on an index with these entries:
+
+    t     5  7  7  7  7  7  9
+    id    a  b  c  d  e  f  g
+                   ◄─────────     the first read finds g, f and e, and d shows that the tie goes on
+             ───►                 two rows of the tie are needed, so the second read takes b and c
+
+The result is g, b, c. The first read alone would have given g, f, e.
 """
 
 from __future__ import annotations
@@ -121,6 +130,8 @@ class _SortedRead:
     def _may_have_unordered(self, last: bytes) -> bool:
         """Whether rows with OTHER_KEY may precede the last needed row, or make the sort fail."""
         path = self._path
+        # Times and strings sort above objects and arrays. So a page of the newest rows that ends at a time cannot
+        # contain one of those. A nested field is excluded, because selecting it may fail.
         is_above = path.runs[0][1] and last[len(path.prefix) :] >= TIME_KEY and not any(path.stand_ins[1:])
         return not is_above or len(field_path(path.parts[0]) or ()) != 1
 
@@ -208,6 +219,8 @@ class _SortedRead:
                 pairs = {entry: key for entry, key in pairs.items() if not self._excluded_prefix(entry)}
                 self._lookups += (len(entries) - len(pairs) + PROBED_PER_ROW - 1) // PROBED_PER_ROW
                 skipped = self._excluded_prefix(entries[-1])
+            # A segment that has filled the chunk may have more entries. If it ends at 7 and another segment returns 9,
+            # then 9 must wait for the next chunk, or it would overtake an unread 8.
             if len(entries) == size and reverse:
                 low = max(low, skipped or entries[-1])
             elif len(entries) == size:

@@ -5,6 +5,11 @@ so a shape is valid for all literals. A lifted literal becomes a `Parameter`, [0
 
 A shape's key is the JSON text of the query after lifting, plus the number of parameters. A query that itself contains
 [0, n] has fewer parameters than placeholders, so it never matches another query's shape.
+
+For example, both queries on the left have the shape on the right, with the parameters [7] and ["x"]:
+
+    r.table("t").get(7)       [16, [[15, ["t"]], 7]]
+    r.table("t").get("x")     [16, [[15, ["t"]], "x"]]        [16, [[15, ["t"]], [0, 0]]]
 """
 
 from __future__ import annotations
@@ -25,6 +30,8 @@ _VARIABLE: Final = 1
 _FUNCTION: Final = 2
 _DATUM: Final = 3  # what looks like terms in it is data
 # Which arguments of a term are lifted when they are literals. An array is lifted wherever it is the first argument.
+# An ordinary term has the range of those positions. A term that needs other treatment has one of the integer codes
+# above instead. Both kinds share this table, so that lifting costs one lookup for each term.
 _RULES: Final[dict[int, range | int]] = {
     **{id: _UNCACHEABLE if spec.traits & KEEPS_RAW else NONE if spec.traits & ADMINISTERS else spec.lifts
        for id, spec in TERMS.items()},
@@ -194,6 +201,8 @@ def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
         elif kind is list:
             _lift_term(value, parameters, names)
             has_terms = True
+    # `{"n": 5, "at": r.now()}` becomes `{"n": [0, 0], "at": r.now()}`. But `{"address": "city"}` stays whole, because
+    # in `pluck` that string is the name of a field.
     if has_terms:
         if len(literals) > MAX_ITEMS:
             raise NotCacheable
@@ -219,6 +228,7 @@ def _renumber_variables(arguments: Any, names: dict[int, int]) -> dict[int, int]
         raise NotCacheable
     if any(name.__class__ is not int or name < 0 for name in declared[1]):
         raise NotCacheable
+    # `x41 => x42 => x41 + x42` becomes `x1 => x2 => x1 + x2`, and so does the next query with x43 and x44.
     first = len(names) + 1
     numbered = {name: first + at for at, name in enumerate(declared[1])}
     arguments[0] = [2, list(numbered.values())]

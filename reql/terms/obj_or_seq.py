@@ -1,6 +1,18 @@
 """Framework for terms that apply to an object or to each object of a sequence, such as pluck and merge.
 
 Each term is written once, as a function of one object. This module extends it to sequences (terms/obj_or_seq.cc).
+
+`ObjectTermPlan.run` unwraps `r.args` and grouped data. `apply` then chooses a path by the type of the input:
+
+    an object                     prepare(env)(object)
+    a sequence, in chunks         ForEachObject.apply
+        SKIP_MAP                      _skip_map
+        FILTER                        Presence.keep_plain if it can decide the chunk, else _holds
+        MAP, merge with a function    generated code (`runtime/row_code`), once that is worth generating
+        any other MAP                 the prepared function, called directly on plain objects
+
+`ForEachObject._one` defines the result for a row of a sequence, and each faster path falls back to it. The methods
+`reads`, `step` and `growth` evaluate no row. They describe the term to the scan, the planner and the size checks.
 """
 
 from __future__ import annotations
@@ -240,6 +252,7 @@ class ObjectTermPlan:
         stream, operation = as_stream(env, value), ForEachObject(self, env, leading)
         if self.poly != FILTER:
             return materialize_if_array(env, stream.add(operation))
+        # `table.has_fields("due")` is offered to the planner like a `filter`, so that an index on `due` can serve it.
         is_stored = (stream.is_stored or stream.left_input is not None) and not stream.grouped
         if is_stored and not self.is_spread and (presence := Presence.of(env, self.nodes[1:])) is not None:
             operation.presence = presence

@@ -147,6 +147,7 @@ def _spans_for_filter(history: History, undo_filter: UndoFilter) -> list[History
     if not undo_filter.names:
         spans = history.spans(StopPoint(time_ms=undo_filter.from_ms))
         first = spans[0].base.log_index
+        # The log is complete only from its last gap on.
         begin_ms = [spans[0], *(span for span in spans[1:] if not span.is_contiguous)][-1].base.time_ms
         if begin_ms > undo_filter.from_ms:
             raise NotInLog(
@@ -203,6 +204,8 @@ def _sort_writes(
                     if table_id in family_of and targets.touched.may_contain(key):
                         sorter.add((family_of[table_id], key, position, row, table_id, is_target))
                         if reverted:
+                            # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10
+                            # but not that at 20, it must know so before it folds those two.
                             record = d.dumps(reverted[position - begin])
                             sorter.add((family_of[table_id], key, -position, record, table_id, False))
 
@@ -242,6 +245,8 @@ def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[
             size += ITEM_BYTES + len(item[3] or b"")
             if size >= BATCH_BYTES:
                 break
+        # `touched` may report keys that no targeted write has. Such a row is dropped here, unless some of its writes
+        # are still unread.
         if size >= BATCH_BYTES or any(item[5] for item in head):
             batch.append(_RowWrites(key, head, items if size >= BATCH_BYTES else ()))
         if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
@@ -277,6 +282,14 @@ def _history(
                 Reverted(first, first + more, tuple(path), is_selective) for first, more, *path in records
             ]
             continue
+        # A restore fills a hidden table, and then puts it in place of the old one:
+        #
+        #     table 4    bad write ── other writes ──┤ replaced
+        #     table 9          rows are loaded ──────┼── later writes
+        #                                         restore
+        #
+        # Nobody saw the rows while they were loaded, so those writes only update `rows`. The restore itself counts as
+        # one later write, from the last version in table 4 to the version in table 9.
         while restores and restores[-1][0] < position:
             restored_at, current, discarded_from = restores.pop()
             if builder is not None:

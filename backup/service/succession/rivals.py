@@ -113,6 +113,8 @@ class Rivals:
         state, discarded = self._fence.stored, set(discarded)
         earlier = {state.family, state.predecessor, *self._predecessors()}
         is_discarded = any(state.cluster_id in one.content.discarded for one in self._fence.claims.values() if one)
+        # A staging server that was bootstrapped from production's vault sees production as its rival. An operator who
+        # pasted `promote --discard` from its issue would make production read-only.
         return promote_command(() if self._may_be_copy or is_discarded or discarded & earlier else discarded)
 
     def rescue_advice(self, found: Iterable[tuple[VaultDocument, Relative]]) -> str:
@@ -161,6 +163,7 @@ class Rivals:
         holders = {one.cluster_id for one in self._fence.problems.values()} - {self._backups.context.cluster_id}
         reported: set[str] = set()
         command = self.suggested_promotion({*self.cluster_ids(), *holders})
+        # A rival may be in several vaults, and is reported once. The vault that makes its issue critical goes first.
         for vault, check, rival in sorted(
             self._found(),
             key=lambda found: (not found[1].is_writing(found[2].cluster_id), not found[1].standing.misdirection),
@@ -226,6 +229,11 @@ class Rivals:
         )
         now_s = self._backups.launcher.seconds()
         if now_s >= check.counted_s + ACTIVE_CHECK_INTERVAL_S:  # a running cluster need not have written sooner
+            #     end of its log    100  103  103      100  103  107
+            #     changes             0    1    -        0    1    2
+            #                       just fenced        writing
+            #
+            # The first sight counts as 0, which is enough to schedule the next check soon.
             before, check.ends = check.ends, {one.cluster_id: one.end for one in check.standing.relatives}
             changed = [key for key, end in check.ends.items() if end != before.get(key)]
             check.changes, check.counted_s = (

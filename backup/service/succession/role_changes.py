@@ -63,6 +63,7 @@ class RoleChanger:
     # -- demotion
 
     async def _demote(self, job: Job[RoleChange]) -> RoleChange:
+        # A repeated command, or a new leader, finds the demotion committed and only waits for the vaults.
         if not self._fence.stored.is_demoted:
             await job.wait_for(self._check_demotion(job))
             async with self._writers.finished(partial(self._check_still_current, job)):
@@ -88,6 +89,8 @@ class RoleChanger:
         views = await self._inspect()
         self._check_still_current(job)
         self._require_lease(views)
+        # The vaults catch up while writes are still accepted. Otherwise a slow vault would leave this cluster
+        # read-only, and its standby unable to take over without loss.
         if behind := await self._archive(self._backups.state.archivable_index, CATCH_UP_TIMEOUT_S):
             raise RewindError(f"The cluster is not demoted, because {_describe(behind)}")
 
@@ -122,6 +125,8 @@ class RoleChanger:
             writer=self._writer,
         )
         job.disable_cancel()
+        # A written claim fences other clusters at once. If the job could be cancelled between that and the commit
+        # below, it might leave every cluster read-only.
         won = await self._backups.tasks.wait_for(self._backups.launcher.start(request))
         warnings = [*resumption.warnings, *filter(None, [unrestored])]
         row = replace(job.row, claim=won.number, resumed_source=resumption.url, warnings=warnings)
@@ -155,6 +160,8 @@ class RoleChanger:
         for view in views:
             required |= {one.cluster_id for one in view.standing.relatives if one.is_rival}
             earlier = {state.predecessor, *(one.cluster_id for one in view.standing.relatives if one.is_predecessor)}
+            # Only an old claim of a predecessor needs no --discard. If A was promoted again after its successor B, then
+            # promoting B gives up A's new writes, although A is a predecessor.
             if (newest := view.newest) and (newest.number > state.number or newest.cluster_id not in earlier):
                 required.add(newest.cluster_id)
             known |= {*view.holders, *(one.cluster_id for one in view.standing.relatives)}

@@ -214,6 +214,8 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
             raise refuse(f"Undo `{change.key}` already exists.")  # another user's, hidden from this one
         row, now_ms = change.new or {}, queue.documents.now_ms()
         job, waits = checked(lambda: parse_undo(change.key, row, now_ms, change.env.query.client))
+        # An older member ignores fields that it does not know. If it became the leader during `--field price`, it would
+        # resume the job and revert every field.
         if job.has_gated_selection:
             change.env.data.require_feature(UNDO_SELECTIONS)
         if job.value_json:
@@ -235,6 +237,7 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
     job = replace(job, reverted=UNSET)
     if env.permissions is None or not (job.conflicts or job.returned or job.written_values):
         return job
+    # Samples are row data, and the job's row outlasts a revoked permission.
     grants = current_grants(env.data.catalog, env.user)
 
     def may_read(sample: FieldSample | WrittenValue) -> bool:
@@ -267,6 +270,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     elif since is None:
         raise refuse("An undo by `user` or `address` requires `since`.")
     else:
+        # The end is stored, so that an undo which resumes after a crash does not select later writes too.
         until = until or now_ms
     if since is not None and until is not None and since > until:
         raise refuse("`since` is later than `until`.")
@@ -298,12 +302,14 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     )
     waits = fields.flag("wait", default=False)
     fields.end()
+    # Encoding raises for an invalid key, so that the insert fails instead of the job.
     for row_key in job.keys:
         primary_key_bytes(row_key)
     if job.is_of_period and (len(tables) > 1 or "." not in tables[0] or job.into or job.atomic):
         raise refuse("Without `queries`, a `user` or an `address`, an undo takes one table, and no `into` or `atomic`.")
     if EVERYTHING in job.delta:
         raise refuse("`delta` takes the names of counters; '*' is not one.")
+    # A caller that has computed an empty list means no field, but a job with an empty list reverts all of them.
     if row.get("only_fields") == []:
         raise refuse("`only_fields` is empty. Name a field, or leave it out to revert all fields.")
     if job.value_json and len(job.only_fields) != 1:
@@ -322,6 +328,7 @@ def restrict_to_user(job: UndoJob, undos: Iterable[UndoJob]) -> UndoJob:
     user = job.requested_by
     if sum(undo.state in ACTIVE and undo.requested_by == user for undo in undos) >= MAX_PENDING:
         raise refuse(f"{MAX_PENDING} undos of user `{user}` are not finished; wait for them.")
+    # Only the log shows whose queries the IDs name, so the worker checks that (`UndoFilter.owner`).
     if job.queries:
         return job
     if job.user not in (None, user) or job.is_of_period:

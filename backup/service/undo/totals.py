@@ -55,6 +55,8 @@ class UndoTotals:
 
     def count_row(self, kind: str, history: RowHistory, is_blocked: bool) -> None:
         """Counts a row by its `change_kind`, and by what the undo left in it. See `UndoJob.blocked`."""
+        # Under `--field price`, a row that the queries only inserted is skipped. If they inserted it and then changed
+        # its price, it is changed, and also partly skipped.
         reason = history.skip_reason(self._selection)
         if kind != "unchanged":
             if reason is not None:
@@ -74,12 +76,15 @@ class UndoTotals:
         """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
         row, next_row = (MISSING if text is None else d.loads(text) for text in (history.row, then))
         changes = list(_changed_values(row, next_row))
+        # A row gets samples for all its fields, or else only for those that have none yet.
         has_room = len(self._returned) + len(changes) <= MAX_RETURNED
         for path, values in changes:
             field = ".".join(path)
             is_new = field not in self._fields and len(self._fields) < MAX_FIELDS
             self._fields[field if is_new or field in self._fields else OTHER_FIELDS] += 1
             if path and field in self._fields:
+                # The preview suggests values for `--value`, which selects by what the query wrote. That is usually the
+                # current value. But if the query wrote 0 and a later write 35, `--overwrite` must count 0.
                 may_be_merged = self._resolves_conflicts or values[0].__class__ in (list, dict)
                 written = history.written_value(path) if may_be_merged and len(history.runs) > 1 else values[0]
                 if written.__class__ in (list, dict) and self._selection.divides(path):

@@ -87,6 +87,7 @@ class UndoRunner:
         """Runs an undo and returns its final document."""
         job.row = replace(job.row, reverted=UNSET)
         self.conflicts.forget(job.id)
+        # A resumed undo does not see the rows before `done` again, so its list of conflicts would be incomplete.
         is_exported = job.row.keep_conflicts and job.row.done is None
         conflicts = self.conflicts.create(job.row.requested_by) if is_exported else None
         try:
@@ -173,6 +174,12 @@ class UndoRunner:
             job.row = _with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
             if found.changes:
                 expired = _expired_tables(row, found)
+                # Applications keep writing while the worker reads:
+                #
+                #     bad query ──── later writes ──── found.log_index ──── more writes ──── the undo's write
+                #     └──────── in the worker's histories ────────┘└───── ConcurrentWrites ─────┘
+                #
+                # Without the second part, the undo would overwrite a correction that was made meanwhile.
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
                     undo = _undo_class(row, found, ports.data)(
                         ports.data,
@@ -215,6 +222,7 @@ def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[
     """In batches, a row can be refused for a unique key that a later row of the same undo gives up."""
     if row.atomic or found.has_units:
         return AtomicUndo
+    # If a query has swapped the emails of two rows, neither can be reverted first, but both can at once.
     is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
     tables = current_tables(data.catalog, found.tables.values())
     if not is_small or not any(TableDefinition.of(one).unique_indexes for one in tables):
@@ -251,6 +259,7 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
             "The queries wrote to none of the given tables and keys.",
             "`rewinddb writes DB.TABLE --key KEY` lists those that did. The keys 5 and '\"5\"' differ.",
         )
+    # `--key 7` must not revert both user 7 and order 7. A table and its restored replacement count as one.
     if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")

@@ -37,6 +37,7 @@ def copy_history(
     Does not change `source`. For the other arguments and the errors, see `copy_vault`.
     """
     predecessors = find_predecessors(source)
+    # Surveyed before the copy, because the source keeps archiving. Its newer entries would count as missing.
     promised = None if predecessors is None else _survey_history(source, running_since_ms)
     own = partial(copy_vault, source, target, progress, None, running_since_ms)
     results = [repeat_after_deletions(source, own, lambda result: result.problems)]
@@ -66,6 +67,7 @@ def _survey_history(vault: Vault, running_since_ms: int | None = None) -> Restor
 def _copy_predecessors(predecessors: Predecessors, target: WritableVault, progress: Progress) -> Iterator[CopyResult]:
     there, claim = read_lineage(target.url, target.at), predecessors.lineage.held_claim(predecessors.own)
     others = (one for one in there.archives if one.cluster_id != predecessors.own.cluster_id)
+    # Lease tokens distinguish a location in which a cluster has archived from one that an earlier copy has made.
     foreign = {one.url for one in others if list_tokens(target.at(one.url))}
     if foreign and claim is not None:
         if (obstacle := spread_claim(target, claim, progress)) is None:
@@ -99,6 +101,8 @@ def _explain_gap_after_fork(source: Vault, target: WritableVault) -> None:
     if (index := expired_index(source)) > expired_index(target):
         own = list_contents(target)
         backups = (one.log_index for one in own.images if one.is_whole_server and one.image not in own.held)
+        # Suppose that the source has expired its log up to 500, and the target has a backup at 300. Recording 500 there
+        # would make `verify` accept the loss of entries 301 to 500.
         index = min([index, *backups, *(one.first_index - 1 for one in own.segments)])
         if index > own.expired_index:
             record_expired_index(target, index)

@@ -113,6 +113,11 @@ def _segments_to_read(dated_segments: Sequence[_DatedSegment], target_ms: int) -
 
     Segments are grouped for as long as a later one contains an earlier timestamp.
     """
+    # A group ends where nothing before it is later than anything after it:
+    #
+    #     times of the segments    0-10 | 10-90  20-30  30-95 | 95-99
+    #
+    # The time 25 may be in more than one segment of the middle group, so their names cannot resolve it.
     highest = list(accumulate((dated.last_ms for dated in dated_segments), max))
     lowest = list(accumulate((dated.first_ms for dated in reversed(dated_segments)), min))[::-1]
     ends = [at for at in range(1, len(dated_segments)) if highest[at - 1] <= lowest[at]] + [len(dated_segments)]
@@ -149,6 +154,12 @@ def last_entry_at(times: Sequence[int], target_ms: int, name: Callable[[int], in
 
 def remove_jumps(times: Sequence[int]) -> tuple[list[int], list[int]]:
     """Returns the times with reversed jumps removed, and the positions of unexplained backward jumps."""
+    # A step backwards is certainly a jump, but a step forwards may be idle time. So each backward step needs a forward
+    # step of a similar size on exactly one side. In seconds:
+    #
+    #     100 101 702 703 104 105      the clock was ahead: 702 and 703 move back
+    #     700 701 102 103 704 705      the clock was behind: 102 and 103 move forward
+    #     700 701 102 103              either pair may be right, so the position is returned as unexplained
     corrected, unknown = list(times), []
     ahead = [at for at in range(1, len(corrected)) if corrected[at] - corrected[at - 1] > JUMP_THRESHOLD_MS]
     for at in range(1, len(corrected)):

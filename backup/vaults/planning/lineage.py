@@ -252,6 +252,12 @@ class Lineage:
         if not archive.is_restorable or not any(part.archive.has_backup for part in self.log_parts(archive)):
             return False  # its history has expired, and a successor can say what is left
         fork_index = None if successor is None else successor.fork_index
+        # After a fork, the same log index names two different entries:
+        #
+        #     A  ──── 100 ──── 110       unaware that it was replaced
+        #     B        └──── 105 ──►     promoted
+        #
+        # `index:105` must mean B's entry, although A has one too.
         if (index := target.drop_index if target.index is None else target.index) is not None:
             return index <= min(archive.last_index, fork_index or archive.last_index)
         if target.time_ms is None or target.is_relative:
@@ -280,6 +286,8 @@ class Lineage:
             if not successors:
                 break
             current = self._unclaimed_step(current, successors)
+        # If B's location was deleted from A ──► B ──► C, the walk ends at A. Restoring A would silently lose all that C
+        # has written.
         for orphan in self._orphans:
             is_later = orphan.family == current.family and (orphan.fork_index or -1) >= current.last_index
             if is_base and is_later and orphan.has_data and orphan not in passed:
@@ -307,6 +315,11 @@ class Lineage:
         """
         for one in self._undecided(current):
             if one.created_ms > current.created_ms:
+                #     current  ├───────────────┤
+                #     copy            ├─beside─┼───alone───┤
+                #
+                # A staging copy that ran beside production for a month must not block its recovery an hour after a
+                # crash. A copy that was made after production had stopped is probably its replacement.
                 beside_ms, alone_ms = current.end_ms - one.created_ms, one.end_ms - current.end_ms
                 if beside_ms < 0 or alone_ms > max(beside_ms, CLOCK_SLACK_MS):
                     raise self._ambiguous(f"{one.cluster_id} may have replaced {current.cluster_id}")
@@ -335,6 +348,12 @@ class Lineage:
         last_index = None
         for newer, older in pairwise(reversed([*self.predecessors(archive), archive])):
             fork_index = newer.fork_index if newer.predecessor == older.short_id else None
+            # A later fork can lie before an earlier one. Here C was recovered from B's history at entry 80, so it
+            # inherits A's log only up to 80, and none of B's own entries:
+            #
+            #     A  ──── 80 ──── 100
+            #     B        │       └──── 150
+            #     C        └──── 120
             last_index = fork_index if fork_index is None or last_index is None else min(fork_index, last_index)
             is_independent = not self.is_claimed(newer) and older.has_outlived(newer)
             found.insert(0, Inherited(older, newer, last_index, is_independent))
@@ -459,6 +478,8 @@ class Lineage:
         claim, is_recent, found = self.held_claim(archive), uptime_s < SETTLED_AFTER_S, {}
         reason = NOT_PROMOTED if claim is None else NOT_CURRENT if self.misdirection(archive) else ""
         settled = () if claim is None else claim.content.ancestors[: claim.content.settled]
+        # In A ──► B ──► C, suppose that A was demoted, but C is only a rehearsal. B is then still production, and may
+        # need A's backups. So the walk begins at B, and keeps the first reason that it finds.
         for older, newer, _, _ in reversed(self.inherited(archive)):
             if is_recent and older.short_id not in settled and older.cluster_id not in demoted:
                 reason = reason or NOT_SETTLED
@@ -486,6 +507,8 @@ class Lineage:
         return [one for one in remaining if one.predecessor and self.named(one.predecessor) is None]
 
     def _shared_index(self, archive: ClusterArchive, other: ClusterArchive) -> int | None:
+        # The histories part at the earliest fork that only one of them has taken. If B left A at 100 and R left A at
+        # 80, then B and R share the log up to 80.
         own, others = ({one, *self.predecessors(one)} for one in (archive, other))
         forks = [one.fork_index or one.predecessor_index for one in own - others]
         forks += [one.fork_index for one in others - own]
@@ -547,6 +570,7 @@ class Lineage:
                 counts = is_younger and (with_discarded or one.cluster_id not in self.discarded)
                 if one.predecessor == short_id != "" and one not in passed and counts:
                     passed.add(one)
+                    # A recovery that failed just after writing its label must not make the next attempt ambiguous.
                     if one.is_restorable and one.has_data:
                         found.append(one)
                     else:

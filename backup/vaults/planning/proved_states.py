@@ -7,6 +7,10 @@ proof is logged after the writes that it covers, so judging a target means readi
 
 Invariant: a state that is not proved never overwrites or deletes a row. Every restore and undo asks `judge_target`,
 whether it reads a server or a vault. `replication_gaps` describes the documents.
+
+    ── proof ── X ── proof ── Y ── (link lost) ── proof ── Z ── end of the log
+
+X is proved, and Y is in a gap. Z is *pending*: the next proof may still cover it.
 """
 
 from __future__ import annotations
@@ -129,6 +133,8 @@ def judge_target(
             verdict = _unproved(name, gap, is_pending=False)
             return replace(verdict, after=None) if gap.until_ms == gaps.ended_ms.get(table_id) else verdict
         proved_ms = gaps.proved_until(table_id)
+        # An entry can be later than the last proof only because other tables were written. If this table was not, its
+        # rows are exactly the proved ones. A time is different: the source may have had more writes by then.
         is_as_proved = not target.is_time and target.last_written.get(table_id, 0) <= state.get("proved_index", -1)
         if proved_ms is not None and proved_ms < time_ms and not is_as_proved:
             return _unproved(name, ReplicationGap(proved_ms + 1), is_pending=True)
@@ -137,6 +143,7 @@ def judge_target(
 
     replicated = [table_id for table_id in names if table_id in gaps.tables]
     for _ in _read_ahead(gaps, later, target.log_index) if replicated else ():
+        # For a table in a gap, reading goes on to the gap's end, so that the error can name the next proved time.
         if all(verdict.gap is None or verdict.gap["until"] for verdict in map(judge, replicated)):
             break
     read_index = later.ranges.reach(target.log_index)

@@ -148,6 +148,8 @@ def _in_zone(time: datetime, name: str) -> datetime:
     except (ZoneInfoNotFoundError, ValueError, OSError):
         raise BadSetting(f"There is no time zone {name!r}.", "Use a name such as Europe/Berlin.") from None
     placed = time.replace(tzinfo=zone)
+    # The two folds have different offsets both for a time that occurs twice and for one that is skipped. Only a skipped
+    # one changes on a round trip through UTC: 02:30 comes back as 03:30.
     other = placed.replace(fold=1)
     if placed.utcoffset() == other.utcoffset():
         return placed
@@ -404,12 +406,18 @@ def last_drop(contents: HistoryListing, name: TableName, log: Log, at: int | Non
         walk = LogWalk(image, log.read(image.log_index + 1, end, only=NO_ROWS), expand_rows=False)
         present = {table.uuid for table in walk.catalog.tables.values()}
         drops = list(find_drops(walk))
+        # Row writes matter only between the drops of a database's tables, where they end a series. They are most of the
+        # log, so the first pass skips them.
         if name.table is None and (own := [entry for entry in drops if entry.concerns(name)]):
             with_rows = log.read(image.log_index + 1, end, only=_rows_before(own))
             drops = list(find_drops(LogWalk(image, with_rows, expand_rows=False)))
         has_gap = end < (newest if until is None else min(until, newest))
         if has_gap and found is not None:
             break
+        #     drop ── create ── backup ── (missing log) ── backup without the table
+        #
+        # The latest drop is in the gap. Searching further back would find the first one, and restore an older table of
+        # the same name.
         if has_gap and _uuids_of(walk.catalog, name) - later:
             raise LogGap(
                 f"The log lacks entries after {end}, in which {name} may have been dropped.",
@@ -461,6 +469,10 @@ def _first_of_series(
         is_chosen: the user named the first entry, so an older database of the same name must not be substituted for an
             empty one.
     """
+    #     drop a ── a write ── drop b ── drop c ── drop of the empty database
+    #                        ▲
+    # The state just before the last drop has no tables, so `undrop` goes back to the mark. The write shows that the
+    # database was still in use without `a`, which therefore stays dropped.
     first: DropEntry | None = None
     for entry in entries:
         drops_database = name.database in entry.databases

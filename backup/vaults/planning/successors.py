@@ -122,6 +122,9 @@ def ancestry_in(lineage: Lineage, ancestry: Ancestry) -> Ancestry:
     older = lineage.named(ancestry.predecessor)
     if older is None or older.label_id == ancestry.source:
         return ancestry
+    #     vault 1    A ──── 100              B was recovered from here
+    #     vault 2    A ──── 100 ─ 103        A's last upload before its crash: the label records 103
+    #     vault 3    A ──── 100 ─────── 900  A ran on for an hour: the label keeps 100, which makes A a rival
     is_far_ahead = ancestry.predecessor_ms is not None and older.end_ms > ancestry.predecessor_ms + MAX_LEAD_MS
     return ancestry if is_far_ahead else ancestry.with_end(older.end)
 
@@ -131,6 +134,8 @@ def _ancestry_for_label(lineage: Lineage, vault: Vault, ancestry: Ancestry) -> A
     older, found = lineage.named(ancestry.predecessor), replace(ancestry_in(lineage, ancestry), survivor_log=())
     if older is None or ancestry.fork_index is not None or not ancestry.survivor_log:
         return found
+    # The survivor of a lost quorum may have stopped at entry 100, while its leader acknowledged and archived up to 120.
+    # Recording 120 would hide that loss. The time 0 marks this case for the error of `Lineage`.
     shared = find_missed_writes(vault.at(older.url), ancestry.survivor_log)
     return (
         found if shared is None else replace(found, predecessor_index=min(shared, older.last_index), predecessor_ms=0)
@@ -178,6 +183,7 @@ def _read_archive(vault: Vault, location: str, known: ClusterArchive | None) -> 
     with suppress(DamagedLabel):
         stored = vault.label()
         ancestry = parse_ancestry(stored or {})
+        # Assigned last, so that a label whose ancestry is damaged counts as unreadable as a whole.
         label = stored
     images = frozenset(name.split("/")[1] for name, _ in vault.names(IMAGES) if name.endswith("/manifest"))
     if label is None and not images and not vault.exists(LABEL):

@@ -2,6 +2,19 @@
 
 The driver has no extension point for this. Patching the classes also covers the modules that a script imports, and the
 connections that it opens itself.
+
+    source text                   hook                  purpose
+    table.insert(row)             init                  lists the write as unsent
+    any term with arguments       _recording_origin     records the call that built it, for `origins`
+    query.run()                   run                   watches the result of a write for errors
+    the driver serializes it      build                 takes each write in the query off that list
+    if query:                     _to_bool              refuses, since the answer would always be true
+    f"row-{query}", str(query)    _to_str               remembers the text, so that no write can store it
+    repr(query)                   _to_repr              allows that text to be stored
+    orjson.dumps(result)          _dumps                counts a failed result as read
+
+The driver itself also calls some of these methods. No argument shows who is calling, so those hooks compare the code of
+the calling frame with the driver's.
 """
 
 from __future__ import annotations
@@ -78,6 +91,8 @@ def driver_hooks(writes: Writes, texts: SourceTexts) -> AbstractContextManager[N
 
 def is_building_function() -> bool:
     """Whether the caller runs inside a Python function that the driver is converting to ReQL."""
+    # For `table.for_each(f)`, `Func.__init__` calls `f` once with a placeholder. `f` may call further functions, so
+    # that frame can be anywhere on the stack.
     return any(frame.f_code is _FUNC_INIT.__code__ for frame, _ in walk_stack(sys._getframe()))
 
 
@@ -103,6 +118,8 @@ def _patched(*methods: tuple[object, str, object]) -> Iterator[None]:
 
 
 def _to_bool(term: RqlQuery) -> bool:
+    # `rows[start:]` makes the driver evaluate `start or 0`, which is no mistake of the script. `Script.optional` sets
+    # `_is_optional` to permit exactly one test.
     is_slice_bound = sys._getframe(1).f_code is RqlQuery.__getitem__.__code__  # the driver tests those
     if vars(term).pop("_is_optional", False) or is_slice_bound or is_always_true(term):
         return True
@@ -113,6 +130,7 @@ def _to_str(term: RqlQuery, texts: SourceTexts) -> str:
     if depends_on_row(term, Var):
         raise refuse("Python cannot convert a field of a row to text.", 'Use .coerce_to("string") and +.')
     text = str(_STR(term))
+    # The driver's `repr` is built on `str`, but whoever calls `repr` wants the source text.
     if sys._getframe(1).f_code is not _REPR.__code__:
         texts.record(term, text)
     return text

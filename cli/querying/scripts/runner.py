@@ -1,4 +1,17 @@
-"""Executes a compiled script, and runs each query that is a statement of its own."""
+"""Executes a compiled script, and runs each query that is a statement of its own.
+
+`parser` wraps expressions of the script in calls of the methods of `Script`. Each receives the value in «»:
+
+    source text                         hook         purpose
+    «table.count()» as a statement      statement    runs the query, and shows its result
+    «rename(3)» as a statement          called       first decides whether a returned write may run
+    «q» if dry_run else q.run()         skipped      keeps the statement from running that write
+    return «write»                      returned     records whether the function builds, runs or stores it
+    result = «q.run()», never read      unread       lets a failure stop the script before its next write
+    if «where»:, after where = None     optional     permits a test for "is set"
+    isinstance(«table.count()», int)    operand      refuses an operation that would see the term, not its result
+    «row» is None                       identity     refuses if the query's result would answer differently
+"""
 
 from __future__ import annotations
 
@@ -83,6 +96,8 @@ class Script:
     def called(self, callee: Any, value: Any, is_shown: bool, call_end: tuple[int, int]) -> Any:
         """Receives a call's result that a statement would run. Returns None in its place if it must not run."""
         verdict = judge_call(callee, value, is_shown)
+        # `rename(3)` has built its write, whereas `log(write)` only hands back one that it was given. A term records
+        # the calls during which it was built. The script's frame and `call_end` identify this call among those.
         if verdict is None and not take_own_writes(value, sys._getframe(1), call_end):
             raise refuse(*FOREIGN_WRITE)
         return None if verdict == "skip" else value
@@ -91,6 +106,7 @@ class Script:
         return None if contains(value, WRITES) else value
 
     def returned(self, value: Any, role: Role) -> Any:
+        # The hook is part of the `return` expression, so its caller is the function that returns.
         assign_role(value, role, sys._getframe(1).f_code)
         return value
 
@@ -107,6 +123,7 @@ class Script:
     def operand(self, value: Any, operation: str, inline: bool | Callable[[], Any]) -> Any:
         if not isinstance(value, RqlQuery) or isinstance(value, (DB, Table, type(r.minval), *WRITES)):
             return value
+        # `table.get(1) is None` surely means the result, whereas `steps[0] is None` may mean a stored query.
         is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
         if not (is_inline or is_parameter(value)) or (operation in ("type", "hasattr") and not depends_on_row(value)):
             return value
