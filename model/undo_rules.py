@@ -536,9 +536,8 @@ class _RowUndo:
                 name: self._still_to_revert(old.get(name, MISSING), after.get(name, MISSING), (*path, name))
                 for name in {**old, **after}
             }
-            return {name: value for name, value in fields.items() if value is not MISSING} or (
-                MISSING if before is MISSING else {}
-            )
+            present = {name: value for name, value in fields.items() if value is not MISSING}
+            return present or (MISSING if before is MISSING else {})
         if have_same_positions(before, after):
             pairs = enumerate(zip(before, after, strict=True))
             return [self._still_to_revert(old, new, (*path, str(at))) for at, (old, new) in pairs]
@@ -622,9 +621,9 @@ class _RowUndo:
                 return self._overwrite_field(after, now, path)
         self._note(UnitState.CONFLICT)
         before = value_at(self._before, path)
-        self._conflicts[path] = self._conflicts.get(path, FieldConflict(path, before, after, now))._replace(
-            before=before
-        )
+        # Several runs have one conflict, from the value before the oldest to the value after the newest.
+        newest = self._conflicts.get(path, FieldConflict(path, before, after, now))
+        self._conflicts[path] = newest._replace(before=before)
         return now
 
     def _has_same_items(self, before: Any, after: Any, now: Any, path: Path, later: FieldChange | None) -> bool:

@@ -229,9 +229,8 @@ class _ArrayComparison(NamedTuple):
             return None
         # If only a leading part of the arrays is used, the rest may break a tie. `[a, b] > [1]` holds for a = 1, so it
         # must become `a >= 1`.
-        return cls(
-            parts, operator if len(values) == len(value) == len(parts) else _CLOSED.get(operator, operator), values
-        )
+        is_whole = len(values) == len(value) == len(parts)
+        return cls(parts, operator if is_whole else _CLOSED.get(operator, operator), values)
 
     def key_sets(self) -> KeySets:
         if self.operator == _EQ or len(self.values) == 1:

@@ -120,9 +120,10 @@ class OneKeyRead(PlannedRead):
         assert index is not None
         # An entry is the index key followed by the primary key. Under one index key, entries are thus in the order of
         # the table scan, and the scan's position converts to an entry and back.
-        entries = key if keys[0] == ALL_KEYS[0] else key + keys[0], end if keys[1] == ALL_KEYS[1] else key + keys[1]
-        source.prefetch(env, index.index_id, entries, limit, reverse, with_rows=True)
-        rows, count, last = env.data.scan_index_rows(index.index_id, source.table.table_id, *entries, limit, reverse)
+        low = key if keys[0] == ALL_KEYS[0] else key + keys[0]
+        high = end if keys[1] == ALL_KEYS[1] else key + keys[1]
+        source.prefetch(env, index.index_id, (low, high), limit, reverse, with_rows=True)
+        rows, count, last = env.data.scan_index_rows(index.index_id, source.table.table_id, low, high, limit, reverse)
         self._lookups += count
         source.count_chunk(env, rows)
         self._plan.report(env, source)

@@ -160,7 +160,8 @@ def _bounds(path: SortedPath, primary: Subject, restricted: KeySets, others: Key
         if low == high:
             return LOWEST, LOWEST
         is_lowest = low == MISSING_KEY or (low == LOWEST and part == primary)  # so that the ranges of cases touch
-        return prefix if is_lowest else begin + low, after_prefix(
-            prefix
-        ) if high == HIGHEST and prefix else begin + high
+        # For shop = "a" and price > 5, the bound gives the start, and the end is that of the shop's entries.
+        start = prefix if is_lowest else begin + low
+        end = after_prefix(prefix) if high == HIGHEST and prefix else begin + high
+        return start, end
     return prefix_range(prefix) if prefix else (b"", HIGHEST)

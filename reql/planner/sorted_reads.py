@@ -204,10 +204,8 @@ class _SortedRead:
                 continue
             if stored:
                 at = len(prefix)
-                first, last = (
-                    stored + first[at:],
-                    stored + last[at:] if last.startswith(prefix) else after_prefix(stored),
-                )
+                first = stored + first[at:]
+                last = stored + last[at:] if last.startswith(prefix) else after_prefix(stored)
             entries, primary_keys = self._state.entries(self._index, (first, last), size, reverse)
             if not entries:
                 continue

@@ -187,9 +187,8 @@ def _sort_writes(
     for span in spans:
         with rejecting_malformed_effects():
             for log_index, _, _, payload in span.entries(only):
-                if (
-                    log_index % PROGRESS_EVERY == 0 or not 0 < len(payload) < LARGE_ENTRY_BYTES
-                ):  # skipped parts end empty
+                is_ordinary = 0 < len(payload) < LARGE_ENTRY_BYTES  # a skipped part ends with an empty entry
+                if log_index % PROGRESS_EVERY == 0 or not is_ordinary:
                     progress("rows", log_index - first, last - first)
                 if not has_key(payload) and not is_packed(payload):
                     continue
@@ -247,7 +246,7 @@ def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[
                 break
         # `touched` may report keys that no targeted write has. Such a row is dropped here, unless some of its writes
         # are still unread.
-        if size >= BATCH_BYTES or any(item[5] for item in head):
+        if size >= BATCH_BYTES or any(is_target for _, _, _, _, _, is_target in head):
             batch.append(_RowWrites(key, head, items if size >= BATCH_BYTES else ()))
         if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
             yield batch
@@ -258,7 +257,7 @@ def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[
 
 def _needs_image(row: _RowWrites) -> bool:
     """Whether the log may lack the version before the first targeted write."""
-    return next((item[5] for item in row.head if item[2] > 0), True)
+    return next((is_target for _, _, position, _, _, is_target in row.head if position > 0), True)
 
 
 def _history(

@@ -236,10 +236,8 @@ class Rivals:
             # The first sight counts as 0, which is enough to schedule the next check soon.
             before, check.ends = check.ends, {one.cluster_id: one.end for one in check.standing.relatives}
             changed = [key for key, end in check.ends.items() if end != before.get(key)]
-            check.changes, check.counted_s = (
-                {key: check.changes.get(key, 0) + (key in before) for key in changed},
-                now_s,
-            )
+            check.changes = {key: check.changes.get(key, 0) + (key in before) for key in changed}
+            check.counted_s = now_s
         is_active = check.changes or check.ends != {one.cluster_id: one.end for one in check.standing.relatives}
         check.task.postpone(ACTIVE_CHECK_INTERVAL_S if is_active else self._interval_s)
 

@@ -167,19 +167,11 @@ def remove_jumps(times: Sequence[int]) -> tuple[list[int], list[int]]:
         if by_ms <= JUMP_THRESHOLD_MS:
             continue
         middle = bisect_left(ahead, at)
-        there = next(
-            (
-                one
-                for one in reversed(ahead[:middle])
-                if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS
-            ),
-            None,
-        )
-        back = next(
-            (one for one in ahead[middle:] if corrected[one] - corrected[one - 1] >= by_ms - JUMP_THRESHOLD_MS), None
-        )
-        was_ahead = there is not None and corrected[there] - corrected[there - 1] <= JUMP_SIZE_RATIO * by_ms
-        was_behind = back is not None and corrected[back] - corrected[back - 1] <= JUMP_SIZE_RATIO * by_ms
+        least_ms, most_ms = by_ms - JUMP_THRESHOLD_MS, JUMP_SIZE_RATIO * by_ms
+        there = next((one for one in reversed(ahead[:middle]) if corrected[one] - corrected[one - 1] >= least_ms), None)
+        back = next((one for one in ahead[middle:] if corrected[one] - corrected[one - 1] >= least_ms), None)
+        was_ahead = there is not None and corrected[there] - corrected[there - 1] <= most_ms
+        was_behind = back is not None and corrected[back] - corrected[back - 1] <= most_ms
         if was_ahead == was_behind:
             unknown.append(at)
         elif was_ahead:

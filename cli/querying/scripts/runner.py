@@ -125,7 +125,8 @@ class Script:
             return value
         # `table.get(1) is None` surely means the result, whereas `steps[0] is None` may mean a stored query.
         is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
-        if not (is_inline or is_parameter(value)) or (operation in ("type", "hasattr") and not depends_on_row(value)):
+        may_mean_term = not (is_inline or is_parameter(value))
+        if may_mean_term or (operation in ("type", "hasattr") and not depends_on_row(value)):
             return value
         raise refuse_operation(operation)
 
