@@ -28,10 +28,10 @@ def test_only_the_named_block_changes():
 
 @pytest.mark.parametrize(
     ("other", "cells"),
-    [({}, "12,300 | 987 |  | "), ({"RethinkDB": [5000]}, "12,300 (2.5x) | 987 (0.2x) | get (2.5x) | range (0.1x)")],
+    [({}, "12,300 | 987 |  | "), ({"RethinkDB": [5000]}, "12,300 (2.5x) | 987 (0.2x) | update (0.2x) | range (0.1x)")],
 )
 def test_headline_quotes_the_table(capsys, other, cells):
     print_header(["query"], ["per s"], ["RewindDB", *other])
-    for label, rate in (("get", 12_345), ("range", 500), ("update", 987)):
+    for label, rate in (("get", 12_345), ("range", 500), ("update", 987), ("scan", 50_000)):
         print_comparison([label], {"RewindDB": [rate], **other})
     assert headlines.speed_row("disk", read_rows(capsys.readouterr().out), "get", "update") == f"| disk | {cells} |"
