@@ -1,5 +1,8 @@
 """Test steps for docs/script-rules.md."""
 
+# %% Script rules: after block 1
+assert guide.output.endswith("both are stored\n")
+
 # %% Which queries run: after block 1
 assert guide.output.endswith("renaming 3\nCy\n")
 
