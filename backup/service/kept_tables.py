@@ -131,7 +131,7 @@ class KeptTables:
             self._last_release = None
         elif catalog.kept:
             if self._due(catalog):
-                self._releasing.start(documents.change, self._release)
+                self._releasing.start(self._release)
         elif self._has_left_log(catalog):
             self._releasing.start(documents.change, self._forget)
 
@@ -144,14 +144,20 @@ class KeptTables:
             if not period_ms or now_ms - kept.time_ms >= period_ms
         }
 
-    def _release(self, catalog: Catalog) -> list[Effect]:
-        due = self._due(catalog)
-        for table_id, reason in due.items():
-            kept = catalog.kept[table_id]
+    async def _release(self) -> None:
+        """Logs a release only once it is applied, because a damaged or deposed leader cannot commit it."""
+        released: list[tuple[KeptTable, str]] = []
+
+        def make_effects(catalog: Catalog) -> list[Effect]:
+            due = self._due(catalog)
+            released.extend((catalog.kept[table_id], reason) for table_id, reason in due.items())
+            return release_effects(catalog, due)
+
+        await self._server.documents.change(make_effects)
+        for kept, reason in released:
             log.info(
                 "deleting the rows of the dropped table %s (%s): %s", kept.name, format_size(kept.row_bytes), reason
             )
-        return release_effects(catalog, due)
 
     def _has_left_log(self, catalog: Catalog) -> bool:
         """Whether the log has lost all effects on kept tables, so that an older server could join by a snapshot."""

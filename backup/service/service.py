@@ -153,7 +153,7 @@ class BackupService:
             history=self.history,
             in_thread=context.in_thread,
         )
-        self.restores = RestoreRunner(ports, self.documents, server.machine)
+        self.restores = RestoreRunner(ports, self.documents, server.machine, lambda: self._checkpoints.is_frozen)
         self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
         self.undos = UndoRunner(ports)
 

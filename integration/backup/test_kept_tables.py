@@ -321,6 +321,15 @@ def test_damaged_kept_table_is_never_revived(start, tmp_path):
     shutil.rmtree(server.data_dir / "checkpoints")  # so that the repair can only salvage
     assert "test.t (dropped)" in run_cli("repair", "--data-dir", server.data_dir, expect=1).stderr
 
+    server = start(*flags, command=(stalled := patched(COMMAND, "stalled_release")))
+    wait_until(lambda: "the storage is damaged" in server.output, "the damage")
+    server.stop()  # a server that has just found the damage refuses all jobs for a moment
+    server = start(*flags, command=stalled)
+    error = job(server.connect(), "restores", undrop="test.t")[1]
+    assert error is not None and "still stored" not in error
+    wait_until(lambda: "because this server's storage is damaged" in server.output, "the reason")
+    server.stop()
+
     server = start(*flags, command=KEEPING)
     wait_until(lambda: RELEASED in server.output, "the release")
     assert job(server.connect(), "restores", undrop="test.t")[1] is not None

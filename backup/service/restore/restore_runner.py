@@ -94,7 +94,10 @@ CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in t
 class RestoreRunner:
     """Runs one server's restores."""
 
-    def __init__(self, ports: RestorePorts, documents: SystemDocuments, machine: Machine) -> None:
+    def __init__(
+        self, ports: RestorePorts, documents: SystemDocuments, machine: Machine, is_damaged: Callable[[], bool]
+    ) -> None:
+        self._is_damaged = is_damaged
         self._machine = machine
         self._ports = ports
         self._data = ports.data
@@ -162,7 +165,7 @@ class RestoreRunner:
             catalog = self._data.catalog
             if (kept := find_without_history(job.row, catalog)) and kept.table.table_id not in copied:
                 return await self._revive_without_history(job, kept)
-            raise RewindError(" ".join([str(error), *stored_table_hints(job.row, catalog)])) from error
+            raise RewindError(" ".join([str(error), *stored_table_hints(job.row, catalog, copied)])) from error
         if row.keys is not None:
             if preview_documents(self._data, targets[0], read.documents).changed:
                 _require_proved(found, targets)
@@ -209,7 +212,7 @@ class RestoreRunner:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
             tables, revived = None, {table_id: revivable[table_id] for table_id in found.kept}
-            check_revivals(catalog, targets, revived)
+            check_revivals(catalog, targets, revived, is_damaged=self._is_damaged())
             if row.keys is None:
                 _require_proved(found, [one for one in targets if find_table(catalog, one.name)])
             if writes_tables:
@@ -221,6 +224,7 @@ class RestoreRunner:
                     ports.fibers,
                     targets=targets,
                     revived=revived,
+                    is_damaged=self._is_damaged,
                     take=receiver.next_chunk,
                     job=job,
                     on_rows=progress.wrote,
@@ -281,7 +285,7 @@ class RestoreRunner:
             phase=None,
         )
         revived = {kept.table.table_id: kept}
-        check_revivals(data.catalog, targets, revived)
+        check_revivals(data.catalog, targets, revived, is_damaged=self._is_damaged())
         if row.dry_run:
             await self._in_fiber(partial(self._check_writable, targets))
             effects, opened = (
@@ -294,6 +298,7 @@ class RestoreRunner:
             fibers,
             targets=targets,
             revived=revived,
+            is_damaged=self._is_damaged,
             take=lambda: None,
             job=job,
             on_rows=lambda rows, size: None,

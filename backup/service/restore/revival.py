@@ -50,14 +50,20 @@ def _may_revive(job: RestoreJob, kept: KeptTable) -> bool:
     return is_own_history and job.keys is None and not any(job.affixes) and renames.table(name) == name
 
 
-def check_revivals(catalog: Catalog, targets: Sequence[TableToRestore], revived: Mapping[int, KeptTable]) -> None:
-    """Raises MustCopy unless the tables are still kept, and provenance can record their return."""
+def check_revivals(
+    catalog: Catalog, targets: Sequence[TableToRestore], revived: Mapping[int, KeptTable], *, is_damaged: bool
+) -> None:
+    """Raises MustCopy unless the tables are still kept in sound storage, and provenance can record their return."""
     restored_uuids = {target.source.uuid for target in targets}
     for target in targets:
         if (kept := revived.get(target.source.table_id)) is None:
             continue
         if catalog.kept.get(target.source.table_id) != kept:
             raise MustCopy(kept, "they have just been deleted")
+        # A revival reads no row, so it would succeed on unreadable ones. Damage does release the kept tables, but
+        # that takes a log entry, which an undrop can overtake.
+        if is_damaged:
+            raise MustCopy(kept, "this server's storage is damaged")
         # Provenance gives each ID to one table, as users see it. In these two cases, an ID would belong to two:
         #   a restore replaced `a` (ID 5) by ID 8, which was renamed to `b`; now 5 returns as `a`, beside it
         #   5 replaces the table that has its name now, which this same restore revives under an earlier name
@@ -84,11 +90,11 @@ def find_without_history(job: RestoreJob, catalog: Catalog) -> KeptTable | None:
     return None if is_doubtful else newest
 
 
-def stored_table_hints(job: RestoreJob, catalog: Catalog) -> Iterator[str]:
+def stored_table_hints(job: RestoreJob, catalog: Catalog, excluded: Collection[int]) -> Iterator[str]:
     """Names the commands that still work, for an undrop that has failed for lack of history."""
     dropped = parse_recovery_target(job.to, 0).before_drop
     for kept in catalog.kept.values():
-        if str(dropped) in (kept.name, kept.database_name):
+        if str(dropped) in (kept.name, kept.database_name) and kept.table.table_id not in excluded:
             name = ["--", kept.name] if kept.name.startswith("-") else [kept.name]
             command = shlex.join(["rewinddb", "undrop", "--drop", str(kept.log_index), *name])
             yield f"The rows of {kept.name}, dropped at {format_time(kept.time_ms)}, are still stored: run `{command}`."

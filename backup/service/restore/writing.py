@@ -81,6 +81,7 @@ class TableRestore:
 
     Args:
         revived: the kept tables among the targets, by ID. `take` yields no rows of these.
+        is_damaged: whether this server has found damage in its rows.
         take: waits for the next chunk; returns None at the end.
         check_room: raises Overloaded while more rows would slow down the writes of other tables.
         on_rows: called with the total rows and bytes written.
@@ -94,6 +95,7 @@ class TableRestore:
         *,
         targets: Sequence[TableToRestore],
         revived: Mapping[int, KeptTable] = MappingProxyType({}),
+        is_damaged: Callable[[], bool],
         take: Callable[[], ReceivedChunk | None],
         job: Job[RestoreJob],
         on_rows: Callable[[int, int], None],
@@ -105,6 +107,7 @@ class TableRestore:
         self._fibers = fibers
         self._targets = targets
         self._revived = revived
+        self._is_damaged = is_damaged
         self._copied = [target for target in targets if target.source.table_id not in revived]
         self._take = take
         self._job = job
@@ -157,7 +160,7 @@ class TableRestore:
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
-        check_revivals(catalog, self._targets, self._revived)
+        check_revivals(catalog, self._targets, self._revived, is_damaged=self._is_damaged())
         require_features(self._data, paced(self._targets, self._fibers.maybe_yield))
 
     def _scratch_tables(self, catalog: Catalog) -> list[Table]:

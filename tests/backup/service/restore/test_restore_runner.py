@@ -111,7 +111,7 @@ class Server:
             history=history,
             in_thread=self.in_thread,
         )
-        self.runner = RestoreRunner(ports, records, self)
+        self.runner = RestoreRunner(ports, records, self, is_damaged=lambda: False)
 
     def describe_start(self) -> str:
         return ""
