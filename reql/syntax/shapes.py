@@ -229,7 +229,8 @@ def _renumber_variables(arguments: Any, names: dict[int, int]) -> dict[int, int]
     if any(name.__class__ is not int or name < 0 for name in declared[1]):
         raise NotCacheable
     # `x41 => x42 => x41 + x42` becomes `x1 => x2 => x1 + x2`, and so does the next query with x43 and x44.
-    first = len(names) + 1
+    # A function may reuse an outer variable's number, so there can be fewer names than numbers in use.
+    first = max(names.values()) + 1 if names else 1
     numbered = {name: first + at for at, name in enumerate(declared[1])}
     arguments[0] = [2, list(numbered.values())]
     if len(numbered) != len(declared[1]):

@@ -115,6 +115,13 @@ def test_reads_share_a_shape(world, compiled, table, name):
     assert len(compiled) == before
 
 
+def test_variable_that_hides_an_outer_one_keeps_its_value(world):
+    def bind(variable, value, body):
+        return [64, [[69, [[2, [variable]], body]], value]]  # value.do(variable => body)
+
+    assert world.run(bind(5, 10, bind(5, 20, bind(6, 30, [10, [5]])))) == 20
+
+
 def test_field_names_are_not_lifted(world, compiled, table):
     table("t", ROWS)
     for names in (["id", "n"], [{"l": True}], [["id"], "l"]):
