@@ -75,14 +75,21 @@ def test_no_import_cycles():
     TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in graph.modules}).prepare()
 
 
+def code_lines(path, function):
+    """Comments do not count, so that the limit never discourages an explanation."""
+    lines = path.read_text(encoding="utf-8").split("\n")[function.lineno - 1 : function.end_lineno]
+    return sum(not line.lstrip().startswith("#") for line in lines)
+
+
 def test_function_length():
     assert_none(
         [
-            f"{location(path, node.lineno)} {node.name} has {node.end_lineno - node.lineno + 1} lines"
+            f"{location(path, node.lineno)} {node.name} has {code_lines(path, node)} lines"
             for path in SOURCES
             for node in ast.walk(TREES[path])
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
             and node.end_lineno - node.lineno + 1 > FUNCTION_LINES
+            and code_lines(path, node) > FUNCTION_LINES
         ]
     )
 
