@@ -51,15 +51,23 @@ class WorkerFailed(RewindError):
     Attributes:
         kind: the class name of the error in the worker.
         image: the name of the damaged input, if the error reported one.
+        earliest_ms: where the source's history begins, if the recovery target was before that.
     """
 
     def __init__(
-        self, message: str, hint: str = "", kind: str = "", is_of_source: bool = False, image: str = ""
+        self,
+        message: str,
+        hint: str = "",
+        kind: str = "",
+        is_of_source: bool = False,
+        image: str = "",
+        earliest_ms: int | None = None,
     ) -> None:
         super().__init__(message, hint)
         self.kind = kind
         self.is_of_source = is_of_source
         self.image = image
+        self.earliest_ms = earliest_ms
 
 
 class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):

@@ -77,6 +77,7 @@ class Failed(Event, tag="failed", frozen=True):
     kind: str = ""
     is_of_source: bool = False
     image: str = ""
+    earliest_ms: int | None = None
 
 
 class MessageTypes(NamedTuple):

@@ -109,6 +109,7 @@ class HistorySource(Struct, frozen=True, kw_only=True):
             raise NoBaseImage(
                 f"The local recovery window starts at {format_time(oldest.time_ms)} (log entry {oldest.log_index}).",
                 "`rewinddb backups` lists the older backups in vaults.",
+                oldest.time_ms,
             )
         raise NoBaseImage(
             f"This server's log begins with entry {self.log.first_index} and does not include older tables.",

@@ -57,6 +57,10 @@ class NamedSource(NamedTuple):
     source: HistorySource
 
 
+def _begins_earlier(one: WorkerFailed, other: WorkerFailed) -> bool:
+    return one.earliest_ms is not None and other.earliest_ms is not None and one.earliest_ms < other.earliest_ms
+
+
 class HistoryReader:
     """This server's access to past data.
 
@@ -164,7 +168,7 @@ class HistoryReader:
 
         Each is retried according to `RetryPolicy`. `on_source_error` is called for each error that is the source's
         fault. Raises WorkerFailed: at once for any other error, or else the first source's error, since the others have
-        less.
+        less. For a target before all history, it is that of the source that reaches back furthest.
         """
         first: WorkerFailed | None = None
         has_read_own = False
@@ -188,7 +192,7 @@ class HistoryReader:
                         raise
                     log.warning("reading history from %s failed: %s", name, error)
                     on_source_error(name, error)
-                    first = first or error
+                    first = error if first is None or _begins_earlier(error, first) else first
                     if not policy.excludes(error.image):
                         break
                     error.hint = ""  # the hint names the backup that is tried next

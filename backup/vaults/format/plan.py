@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import takewhile
-from typing import Final
+from typing import Any, Final
 
 from rewinddb.backup.vaults.format.manifest import LOG_START, BaseState, SliceName
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
@@ -21,9 +21,16 @@ LATEST: Final = "latest"
 
 
 class NoBaseImage(RewindError):
-    """There is no base backup at or before the recovery target."""
+    """There is no base backup at or before the recovery target. `earliest_ms` is the time of the oldest one, if any."""
 
     is_of_source = True
+
+    def __init__(self, message: str, hint: str = "", earliest_ms: int | None = None) -> None:
+        super().__init__(message, hint)
+        self.earliest_ms = earliest_ms
+
+    def as_plain(self) -> dict[str, Any]:
+        return {**super().as_plain(), "earliest_ms": self.earliest_ms}
 
 
 class LogGap(RewindError):
@@ -176,7 +183,8 @@ def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
     raise NoBaseImage(
         f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target. "
         f"The earliest restorable time is {format_time(oldest.time_ms)}.",
-        "`rewinddb backups` lists the restorable ranges. A server's own history may reach further back.",
+        "`rewinddb backups` lists the restorable ranges.",
+        oldest.time_ms,
     )
 
 

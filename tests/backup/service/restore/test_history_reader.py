@@ -14,7 +14,7 @@ from rewinddb.backup.service.documents import VAULTS, parse_vault
 from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, LABEL_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.backup.vault_requests import ProbeVault
-from rewinddb.backup.vaults.format.plan import LogEndsEarly
+from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import BadSetting
 from rewinddb.server.jobs.documents import SystemDocuments
@@ -367,3 +367,13 @@ def test_latest_of_several_targets_is_awaited(server):
 def test_vault_without_progress_ranks_last(server):
     server.statuses["near"].shipped_index = None
     assert list(sources(server, ["latest"])) == ["vault far", "vault near", "vault new", "this server"]
+
+
+@pytest.mark.parametrize("earliest", ["far", "near", "log"])
+def test_target_before_all_history_names_the_earliest_source(server, earliest):
+    for name in ("far", "near", "log"):
+        error = NoBaseImage(f"{name} begins later", earliest_ms=1 if name == earliest else 2)
+        server.answers[name] = fail(WorkerFailed(**error.as_plain()))
+    errors = []
+    server.catalog_at("index:1").addErrback(lambda failure: errors.append(failure.value.message))
+    assert errors == [f"{earliest} begins later"]
