@@ -313,7 +313,11 @@ def _report_new_cluster(
     output.done(lines, document)
 
 
-ARCHIVE_EQUIVALENTS: Final = {"--replace": "--force", "--db-suffix": "--as OLD=NEW"}
+ARCHIVE_EQUIVALENTS: Final = {
+    "--replace": "--force",
+    **{f"--{name.replace('_', '-')}": "--as OLD=NEW" for name in AFFIXES},
+    "--into": "-c HOST:PORT",
+}
 
 
 class RestoreDispatcher(click.Command):
@@ -330,12 +334,12 @@ class RestoreDispatcher(click.Command):
         given = {arg.partition("=")[0] for arg in args if arg.startswith("--")}
         recovery_only = _option_names(restore_point_in_time) - _option_names(restore_archive)
         command = restore_point_in_time if given & recovery_only else restore_archive
-        for option, equivalent in ARCHIVE_EQUIVALENTS.items():
-            if option in given and "--to" not in given:
-                raise click.UsageError(
-                    f"{option} is an option of a point-in-time restore, which needs --to TARGET. "
-                    f"To load an archive, use {equivalent} instead."
-                )
+        if "--to" not in given and (misplaced := sorted(given & recovery_only)):
+            equivalent = ARCHIVE_EQUIVALENTS.get(misplaced[0])
+            raise click.UsageError(
+                f"{misplaced[0]} is an option of a point-in-time restore, which needs --to TARGET, as in --to latest. "
+                f"To load an archive, {f'use {equivalent} instead' if equivalent else 'leave it out'}."
+            )
         return command.make_context(info_name, args, parent, **extra)
 
     def get_help(self, ctx: click.Context) -> str:

@@ -181,7 +181,7 @@ class ChangeWriter:
 
     def write(self, events: list[bytes]) -> None:
         start = 0
-        self._follow_rotation()
+        self.follow_rotation()
         for at, event in enumerate(events):
             if event.startswith(_COMMIT):
                 if at > start or self._has_uncommitted:
@@ -191,7 +191,7 @@ class ChangeWriter:
                 self.log_index, self._has_uncommitted, self.has_begun = commit["log_index"], False, True
                 if is_first:
                     self._save()
-                self._follow_rotation()
+                self.follow_rotation()
         if start < len(events):
             self._append(events[start:], may_hold=self.position is not None)  # a `reset` retracts a snapshot
         if time.monotonic() >= self._next_save_s:
@@ -205,7 +205,7 @@ class ChangeWriter:
         self._has_uncommitted = False
         self._save(is_finished=True)
 
-    def _follow_rotation(self) -> None:
+    def follow_rotation(self) -> None:
         """Continues in a new file if the output was renamed and ends with a commit."""
         if not self._has_uncommitted and isinstance(self._output, _OutputFile) and self._output.is_renamed:
             self.roll_back()

@@ -62,6 +62,7 @@ def copy_changes(
                 problem = failure.message
                 notify(f"Reconnecting: {problem}")
         writer.roll_back()
+        writer.follow_rotation()  # the next rotation may compress and delete the renamed file
         time.sleep(RETRY_S)
 
 

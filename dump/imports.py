@@ -33,6 +33,7 @@ from rewinddb.dump.schema import (
     TableLoadPlan,
     check_counts,
     prepare_tables,
+    report_replaced_rows,
     report_skipped_constraints,
     restore_expiry,
     restore_indexes,
@@ -96,6 +97,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             _load(options, files, tables, bar, note)
             check_counts(session, list(tables.values()))
             created.all_rows_loaded = True
+            report_replaced_rows(tables.values(), notify)
             summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
             if options.with_indexes:
                 summary.indexes = restore_indexes(session, plans, version, warn, bar)

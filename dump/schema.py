@@ -7,7 +7,7 @@ rows. Anything that would stop a restore is checked before the first object is c
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
@@ -329,3 +329,11 @@ def report_merged_rows(session: DriverSession, tables: Sequence[LoadedTable], no
                 f"NOTE: {table.name} keeps {plural(extra, 'row')} that the archive lacks, because --force merges. "
                 "For an exact copy, drop the table and restore it again."
             )
+
+
+def report_replaced_rows(tables: Iterable[LoadedTable], notify: Callable[[str], None]) -> None:
+    """The summary line counts them as imported, and must keep RethinkDB's wording."""
+    for table in tables:
+        if table.rows_replaced and not table.is_new:
+            rows = plural(table.rows_replaced, "row")
+            notify(f"NOTE: {rows} replaced in {table.name}. A replaced row has only the imported fields.")

@@ -59,3 +59,23 @@ def test_replication_refuses_to_change_a_primary_key(old, start):
         write(POSTS.insert({"id": HALF}), there)
         wait_until(lambda: "lone surrogate" in str(tables(conn)["test.posts"]), "the table's error")
         assert POSTS.count().run(conn) == 2
+
+
+@pytest.mark.parametrize("filled", ["", "a", "b", "ab"])
+def test_empty_twin_of_a_table_gives_up_the_name(start, tmp_path, filled):
+    """Two servers that cannot reach each other each accept the name."""
+    with running(tmp_path / "a") as first, running(tmp_path / "b", join=first) as second:
+        wait_until(lambda: "test" in r.db_list().run(second.connect()))
+    for name in "ab":
+        with running(tmp_path / name) as server, server.connect() as conn:
+            r.table_create("posts").run(conn)
+            write(POSTS.insert([{"id": name}] * (name in filled)), conn)
+    new = start()
+    result = run_cli(
+        "restore", tmp_path / "a", tmp_path / "b", "-c", f"127.0.0.1:{new.port}", expect=int(filled == "ab")
+    )
+    if filled == "ab":
+        assert "rename one of them in RethinkDB" in result.stderr
+    else:
+        assert "another table is also called test.posts" in result.stderr
+        assert list(POSTS["id"].run(new.connect())) == list(filled)

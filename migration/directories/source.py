@@ -6,6 +6,7 @@ Where the directories disagree, the newest value counts, as it would once their 
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -93,8 +94,9 @@ class Source:
         self.databases = self._merge_databases(ids)
         self.users = {name: _user(name, stored) for name, stored in _newest(one.users for one in directories).items()}
         taken: set[TableName] = set()
-        orphans_last = sorted(ids, key=lambda uuid: (self._is_orphan(uuid), uuid))
-        tables = sorted((self._describe(uuid, taken) for uuid in orphans_last), key=lambda table: table.name)
+        self._empty_twins = self._find_empty_twins(ids)
+        by_claim = sorted(ids, key=lambda uuid: (self._is_orphan(uuid), uuid in self._empty_twins, uuid))
+        tables = sorted((self._describe(uuid, taken) for uuid in by_claim), key=lambda table: table.name)
         self.table_names = {table.uuid: table.name for table in tables}
         self.tables = [table for table in tables if selection.holds(table.name.database, table.name.table or "")]
         for table in tables if len(directories) > 1 else self.tables:
@@ -141,6 +143,17 @@ class Source:
         configs += [(known.position, known.basic) for one in self.directories if (known := one.remote_tables.get(uuid))]
         return max(configs)[1] if configs else None, state
 
+    def _find_empty_twins(self, table_ids: Collection[str]) -> set[str]:
+        """Two clients that create a table at the same time can both succeed. An empty twin gives up the name."""
+        configs = {uuid: basic for uuid in table_ids if (basic := self._newest_config(uuid)[0]) is not None}
+        counts = Counter((basic.database_id, basic.name) for basic in configs.values())
+        twins = (uuid for uuid, basic in configs.items() if counts[basic.database_id, basic.name] > 1)
+        return {
+            uuid
+            for uuid in twins
+            if all(_has_no_rows(one.path / uuid) for one in self.directories if uuid in one.table_files)
+        }
+
     def _is_orphan(self, uuid: str) -> bool:
         """A table that is created while its database is being dropped outlives it."""
         basic, _ = self._newest_config(uuid)
@@ -160,7 +173,9 @@ class Source:
             table.notices.append(f"the table {basic.name} has this name now, because its database was dropped")
         elif database is None:
             table.report("its database is unknown")
-        if name in taken and not is_orphan:
+        if name in taken and uuid in self._empty_twins:
+            table.notices.append(f"it is empty, and has this name now, because another table is also called {name}")
+        elif name in taken and not is_orphan:
             table.report(f"another table is also called {name}; rename one of them in RethinkDB")
         taken.add(table.name)
         if basic is not None:
@@ -224,6 +239,14 @@ class Source:
             for copy in table.copies:
                 copy.is_outdated = copy.path.parent in outdated
         return outdated
+
+
+def _has_no_rows(path: Path) -> bool:
+    try:
+        with BlockFile(path) as file:
+            return all(HashShard(file, number).counted_rows == 0 for number in range(HASH_SHARDS))
+    except Damaged:  # which `_open_copies` reports
+        return False
 
 
 def _check_one_cluster(directories: Sequence[ServerDirectory]) -> None:

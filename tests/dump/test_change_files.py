@@ -1,10 +1,13 @@
 """The output of `rewinddb changes` has each change once, or the command refuses to continue."""
 
+from types import SimpleNamespace
+
 import orjson
 import pytest
 
-from rewinddb.dump import change_files
+from rewinddb.dump import change_files, change_stream
 from rewinddb.dump.change_files import ChangeWriter, open_writer
+from rewinddb.dump.driver_client import ServerUnreachable
 from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
 
 RESET, PUT = b'{"type":"reset"}', b'{"type":"put"}'
@@ -128,6 +131,27 @@ def test_renamed_file_ends_at_the_next_commit(files, tmp_path, renamed_at):
     end = renamed_at + renamed_at % 2
     assert run(files) == "p3"
     assert [file.read_bytes().splitlines() for file in (old, files[0])] == [events[:end], events[end:]]
+
+
+def test_rotations_are_followed_while_the_server_is_down(files, tmp_path, monkeypatch):
+    """With `delaycompress`, each rotation deletes the file that the one before it has renamed."""
+    rotated = []
+
+    def connect():
+        if len(rotated) == 3:
+            raise KeyboardInterrupt
+        rotated.append(files[0].replace(tmp_path / "old").read_bytes().splitlines())
+        files[0].touch()
+        raise ServerUnreachable("It is down.")
+
+    monkeypatch.setattr(change_stream, "RETRY_S", 0)
+    with pytest.raises(KeyboardInterrupt), open_writer(*files) as writer:
+        writer.write([PUT, commit(1), PUT])
+        writer.roll_back()
+        change_stream.copy_changes(
+            SimpleNamespace(connect=connect), "shop", writer, initial=False, follow=True, notify=lambda line: None
+        )
+    assert rotated == [[PUT, commit(1)], [], []] and run(files) == "p1"
 
 
 def test_file_that_takes_the_name_of_the_output_is_left_alone(files, tmp_path):

@@ -179,6 +179,13 @@ def test_rows_written_beside_a_violation_are_counted(load):
     assert server.run(r.table("t").count()) == 9
 
 
+def test_forced_import_counts_the_rows_that_it_replaces(load):
+    server = FakeServer()
+    server.make_table("t", [{"id": 1, "name": "tea"}, {"id": 2, "name": None}])
+    assert "1 row replaced in test.t" in load(server, "t.json", '{"id": 1, "price": 4}\n{"id": 3}', "--force")
+    assert "replaced" not in load(server, "t.json", '{"id": 4}', "--force")
+
+
 def test_duplicate_key_suggests_another_primary_key(load):
     server = FakeServer()
     assert "--pkey" in load(server, "t.csv", "id,n\n1,a\n1,b\n", code=1)
