@@ -7,6 +7,7 @@ the writes between two targets are applied, and only to rows that the other serv
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
@@ -29,6 +30,8 @@ from rewinddb.migration.restore_into.changed_keys import (
     differences_in_vault,
     differences_on_server,
 )
+from rewinddb.migration.restore_into.definitions import function_names
+from rewinddb.migration.restore_into.remainder import find_remainder
 from rewinddb.migration.restore_into.rescue import Rescue, TableRescue, read_erasure_list
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.target_tables import TableAtTarget, replica_states, tables_at
@@ -39,6 +42,7 @@ from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.selection import Selection
+from rewinddb.reql.context.permissions import ADMIN
 
 MAX_LISTED_CONFLICTS: Final = 20
 
@@ -57,6 +61,15 @@ class RemoteServer:
     def find(self) -> ConnectionParams:
         return find_reachable_server(self.url, self.password_file, self.tls_ca_file, "--into-tls-ca")
 
+    def query_command(self, found: ConnectionParams, query: str) -> str:
+        """Formats the command that runs a query on the server that `find` has returned."""
+        host = f"[{found.host}]" if ":" in found.host else found.host
+        words = ["rewinddb", "query", "-c", f"{host}:{found.port}"]
+        words += [] if found.user == ADMIN else ["--user", found.user]
+        words += ["--password-file", self.password_file] if self.password_file else []
+        words += ["--tls-cert", self.tls_ca_file] if self.tls_ca_file else []
+        return shlex.join([*words, query])
+
 
 def restore_into_remote(
     output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, remote: RemoteServer
@@ -66,13 +79,35 @@ def restore_into_remote(
     if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
         raise BadSetting("--key needs exactly one table: name it with -i DB.TABLE.")
     destination = remote.find()
-    with _open_past_tables(output, vault_args, server, request) as (tables, _):
+    with _open_past_tables(output, vault_args, server, request) as (tables, position):
         if not tables:
             raise ToolFailed("There were no tables at that time.")
         affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
         names = rename_tables([table.name for table in tables], request["as"], affixes)
+        # A replica's source is being repaired, and keeps its own definitions. Any other whole server is being moved.
+        is_selection = any((request["databases"], request["tables"], request["as"], *affixes))
+        is_move = not is_selection and all(table.verdict is None for table in tables)
+        commands = None
+        if is_move and isinstance(position, str) and parse_recovery_target(request["to"], now_ms()).newest:
+            commands = _remaining_commands(output, server, remote, destination, tables)
         with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
-            _write(output, writer, remote.url, tables, request)
+            with output.progress_bar("comparing") as bar:
+                plans = writer.survey(bar, with_functions=is_move and request["replace"])
+            _write(output, writer, plans, remote.url, request, commands)
+
+
+def _remaining_commands(
+    output: Output,
+    server: ConnectionParams,
+    remote: RemoteServer,
+    found: ConnectionParams,
+    tables: Sequence[TableAtTarget],
+) -> list[str]:
+    with closing(DriverSession(server)) as source, closing(DriverSession(found)) as destination:
+        remainder = find_remainder(source, destination, tables)
+    for notice in remainder.notices:
+        output.warn(notice)
+    return [remote.query_command(found, query) for query in remainder.queries]
 
 
 def rescue_into_remote(
@@ -168,18 +203,29 @@ def _pin_recovery_target(text: str, server: ConnectionParams, selection: Selecti
     return format_time(server_ms) if target.newest else parse_recovery_target(text, server_ms).absolute_text
 
 
-def _write(output: Output, writer: RemoteRestore, url: str, tables: Sequence[TableAtTarget], request: Row) -> NoReturn:
-    with output.progress_bar("comparing") as bar:
-        plans = writer.survey(bar)
+def _write(
+    output: Output,
+    writer: RemoteRestore,
+    plans: Sequence[TablePlan],
+    url: str,
+    request: Row,
+    commands: list[str] | None,
+) -> NoReturn:
     document = {
         "into": url,
         "state": "planned",
         "warnings": output.warnings,
         "tables": [plan.as_plain() for plan in plans],
-        **gaps_field([table.gap for table in tables if table.gap is not None]),
+        **gaps_field([plan.past.gap for plan in plans if plan.past.gap is not None]),
+        **({} if commands is None else {"remaining_commands": commands}),
     }
     notes = [*(line for plan in plans for line in format_missing_keys(plan.not_there)), *format_gap_lines(document)]
-    preview = [_format_plan(plan, "would be ") for plan in plans]
+    if commands:
+        notes.append(
+            "A restore drops nothing and changes no user. For an exact copy, review these and run them after it:"
+        )
+        notes += (f"    {command}" for command in commands)
+    preview = list(_format_preview(plans))
     for notice in (notice for plan in plans for notice in plan.notices):
         output.warn(notice)
     is_refused = not request["replace"] and any(plan.is_destructive for plan in plans)
@@ -196,6 +242,12 @@ def _write(output: Output, writer: RemoteRestore, url: str, tables: Sequence[Tab
     except KeyboardInterrupt:
         raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
     output.done([*map(_format_plan, plans), *notes, "restore successful"], {**document, "state": "successful"})
+
+
+def _format_preview(plans: Sequence[TablePlan]) -> Iterator[str]:
+    for plan in plans:
+        yield _format_plan(plan, "would be ")
+        yield from (f"    would get its {name}" for name in function_names(plan.functions))
 
 
 def _format_plan(plan: TablePlan, auxiliary: str = "") -> str:

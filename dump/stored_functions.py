@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import b64encode
+from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from typing import Any
 
@@ -11,6 +11,7 @@ from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.model.rethinkdb.function_blob import (
     FunctionBlob,
     decode_index_function,
+    decode_write_hook,
     encode_index_function,
     encode_write_hook,
     from_func_term,
@@ -40,6 +41,16 @@ def is_same_index(one: dict[str, Any], other: dict[str, Any]) -> bool:
     try:
         return _decoded_definition(one) == _decoded_definition(other)
     except UnfitArchive:  # unknown serialization version
+        return False
+
+
+def is_same_hook(one: str | None, other: str | None) -> bool:
+    """Like `is_same_index`, for write hooks in base64."""
+    if one is None or other is None or one == other:
+        return one == other
+    try:
+        return decode_write_hook(b64decode(one)).func_term() == decode_write_hook(b64decode(other)).func_term()
+    except UnfitArchive:
         return False
 
 

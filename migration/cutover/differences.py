@@ -6,16 +6,13 @@ A difference is fatal if clients would lose data or get errors after the change 
 
 from __future__ import annotations
 
-from base64 import b64decode
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
-from rewinddb.dump.stored_functions import binary_datum, is_same_index
+from rewinddb.dump.stored_functions import binary_datum, is_same_hook, is_same_index
 from rewinddb.migration.cutover.checks import Problem, format_names
 from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Inventory, TableEntry, UserEntry, is_granted
-from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.rethinkdb.function_blob import decode_write_hook
 from rewinddb.reql.context.permissions import ADMIN, GLOBAL, LOCAL
 
 ROW_COUNT: Final = "row count"  # the key of a fatal difference in the number of rows
@@ -93,7 +90,7 @@ def _table(
         yield Problem.fatal(message, "Drop the table that is wrong.")
     else:
         yield from _indexes(name, old, new, direction)
-        if not _is_same_hook(old.write_hook, new.write_hook):
+        if not is_same_hook(old.write_hook, new.write_hook):
             yield Problem.fatal(f"The write hook of {name} differs between both sides.", direction.schema_remedy)
         yield from _replica_settings(name, old, new, direction)
         yield from _rows(name, old.rows, new.rows, direction, row_slack.get(name, 0))
@@ -124,15 +121,6 @@ def _indexes(table: str, old: TableEntry, new: TableEntry, direction: Direction)
         elif before.is_ready and not after.is_ready:
             message = f"{label} is still being built {direction.successor}."
             yield Problem.fatal(message, "Try again when it is ready.", is_transient=True)
-
-
-def _is_same_hook(one: str | None, other: str | None) -> bool:
-    if one is None or other is None or one == other:
-        return one == other
-    try:
-        return decode_write_hook(b64decode(one)).func_term() == decode_write_hook(b64decode(other)).func_term()
-    except UnfitArchive:
-        return False
 
 
 def _replica_settings(name: str, old: TableEntry, new: TableEntry, direction: Direction) -> Iterator[Problem]:

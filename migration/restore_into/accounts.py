@@ -81,9 +81,9 @@ def _object_grants(
     if database_id is None or former.database == name.database:
         for user, granted in (placement.database_grants or {}).items():
             scope = None if database_id is None else (database_id,)
-            yield _Grant(user, name.database, scope, granted, _grant_query(database, user, granted))
+            yield _Grant(user, name.database, scope, granted, grant_query(database, user, granted))
     for user, granted in (placement.grants or {}).items():
-        query = _grant_query(f"{database}.table({json.dumps(name.table)})", user, granted)
+        query = grant_query(f"{database}.table({json.dumps(name.table)})", user, granted)
         ids = (database_id, table_ids[name]) if database_id and name in table_ids else None
         yield _Grant(user, str(name), ids, granted, query)
 
@@ -91,15 +91,15 @@ def _object_grants(
 def _outer_grant(user: str, scope: tuple[str, ...], granted: dict[str, bool]) -> _Grant:
     """The system database and its tables have the same IDs in every cluster."""
     if not scope:
-        return _Grant(user, "the whole cluster", scope, granted, _grant_query("r", user, granted))
+        return _Grant(user, "the whole cluster", scope, granted, grant_query("r", user, granted))
     row = f'{{"id": {json.dumps([user, *scope])}, "permissions": {_literal(granted)}}}'
     query = f'r.db("{SYSTEM_DATABASE}").table("permissions").insert({row}, conflict="replace")'
     return _Grant(user, "a system table" if scope[1:] else "the system database", scope, granted, query)
 
 
-def _grant_query(scope: str, user: str, granted: Mapping[str, bool]) -> str:
+def grant_query(scope: str, user: str, granted: Mapping[str, bool | None]) -> str:
     return f"{scope}.grant({json.dumps(user, ensure_ascii=False)}, {_literal(granted)})"
 
 
-def _literal(granted: Mapping[str, bool]) -> str:
+def _literal(granted: Mapping[str, bool | None]) -> str:
     return "{" + ", ".join(f"{json.dumps(name)}: {value}" for name, value in sorted(granted.items())) + "}"

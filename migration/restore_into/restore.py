@@ -15,7 +15,8 @@ from typing import Any, Final
 
 from rewinddb.backup.vaults.planning.proved_states import require_proved
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, server_version
+from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, is_rewinddb, r, server_version
+from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import (
@@ -29,6 +30,12 @@ from rewinddb.dump.schema import (
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.accounts import account_notices
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
+from rewinddb.migration.restore_into.definitions import (
+    constraints_of,
+    function_names,
+    missing_functions,
+    without_constraints,
+)
 from rewinddb.migration.restore_into.equal_rows import skipped_rows
 from rewinddb.migration.restore_into.permissions import Need, require_permissions, row_needs
 from rewinddb.migration.restore_into.placement import TableCreator
@@ -36,6 +43,7 @@ from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RangeDiff, diff_keys, diff_ranges
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.migration.restore_into.unique_keys import find_blockers
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
@@ -53,6 +61,7 @@ class TablePlan:
         ranges: (after, upto) of the key ranges that differ.
         not_there: requested keys that had no document at the recovery target.
         blockers: see `unique_keys`. None if the table has no unique index.
+        functions: the indexes and the write hook that an existing table gets after its rows.
         notices: what the user should know about its constraints. The first plan also has those about users.
     """
 
@@ -65,6 +74,7 @@ class TablePlan:
     ranges: list[tuple[bytes | None, bytes | None]] = field(default_factory=list)
     not_there: list[Any] = field(default_factory=list)
     blockers: list[bytes] | None = None
+    functions: TableInfo = field(default_factory=TableInfo)
     notices: list[str] = field(default_factory=list)
 
     @property
@@ -106,14 +116,18 @@ class RemoteRestore:
             needs += () if name in configs else creator.needs(past, name)
         require_permissions(self._session, needs)
 
-    def survey(self, bar: ProgressBar) -> list[TablePlan]:
-        """Plans the changes. Raises ToolFailed, as for another primary key or an unproved state."""
+    def survey(self, bar: ProgressBar, *, with_functions: bool = False) -> list[TablePlan]:
+        """Plans the changes. Raises ToolFailed, as for another primary key or an unproved state.
+
+        `with_functions` gives tables their indexes and write hooks even if they have rows.
+        """
         listed = (
             r.db(SYSTEM_DATABASE)
             .table("table_config")
             .pluck("id", "db", "name", "primary_key", "indexes", "write_hook", EXPIRY)
         )
-        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
+        rows = self._session.run("list tables", listed, **RAW_FORMATS)
+        configs = {TableName(one["db"], one["name"]): one for one in rows}
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
         plans = []
         for past, name in self._tables:
@@ -122,18 +136,14 @@ class RemoteRestore:
             if key is not None and key != past.primary_key:
                 raise ToolFailed(
                     f"{name} has the primary key `{key}` there; at the recovery target it was `{past.primary_key}`.",
-                    "Restore it under another name with --as.",
+                    "Restore it under another name with --as, or drop it there first.",
                 )
             plans.append(plan := self._plan(past, name, key is None, bar))
             plan.notices += [] if past.verdict is None else past.verdict.notices()
             is_empty = plan.inserted == past.rows and not plan.deleted and self._keys is None
-            lacking = [f"`{one.name}`" for one in past.info.indexes if one.name not in config.get("indexes", ())]
-            keeps_definition = past.verdict is not None and not is_empty and self._keys is None
-            if keeps_definition and past.info.hook and not config.get("write_hook"):
-                plan.notices.append(f"{name} has rows, so it does not get its former write hook.")
-            if keeps_definition and lacking:
-                plan.notices.append(f"{name} has rows, so it does not get its former indexes {', '.join(lacking)}.")
-            if is_empty and EXPIRY not in config and past.info.settings.get(EXPIRY):
+            if self._keys is None:
+                self._plan_definition(plan, config, is_empty=is_empty, with_functions=with_functions)
+            if is_empty and EXPIRY not in config and plan.past.info.settings.get(EXPIRY):
                 plan.notices.append(paused_notice(str(name)))
             elif EXPIRY in config and not config[EXPIRY]["paused"]:
                 plan.notices.append(expiring_notice(str(name)))
@@ -144,6 +154,20 @@ class RemoteRestore:
             table_ids = {name: config["id"] for name, config in configs.items()}
             plans[0].notices += account_notices(self._session, self._tables, table_ids)
         return plans
+
+    def _plan_definition(self, plan: TablePlan, config: Row, *, is_empty: bool, with_functions: bool) -> None:
+        if (constraints := constraints_of(plan.past.info)) and not is_rewinddb(self._session):
+            plan.notices.append(f"{plan.name} loses {' and '.join(constraints)}, which RethinkDB does not support.")
+            plan.past = replace(plan.past, info=without_constraints(plan.past.info))
+        if plan.is_new or (is_empty and not with_functions):
+            return  # `create_tables` completes it
+        missing = missing_functions(self._session, plan.name, config, plan.past.info)
+        if with_functions:
+            plan.functions = missing
+        else:
+            plan.notices += (
+                f"{plan.name} has rows, so it does not get its former {one}." for one in function_names(missing)
+            )
 
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
         plan = TablePlan(past, name, is_new)
@@ -200,6 +224,10 @@ class RemoteRestore:
             if plan.changed:
                 self._rewrite_skipped_rows(plan, tables[plan.past.name].has_hook)
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
+        functions = [TableLoadPlan(plan.past.name, plan.name, plan.functions) for plan in plans]
+        _, version = server_version(self._session)
+        restore_indexes(self._session, functions, version, warn, bar)
+        restore_write_rules(self._session, functions, version, warn)
 
     def _rewrite_skipped_rows(self, plan: TablePlan, has_hook: bool) -> None:
         """Deletes and inserts the rows that the server has taken for unchanged: see `equal_rows`."""

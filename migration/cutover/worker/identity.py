@@ -58,9 +58,10 @@ def _check(known: Collection[str], found: set[str], address: str) -> None:
         )
 
 
-def admin_salt(target: ConnectionParams) -> str:
-    """The salt of the password of `admin`, in base64, as a server sends it in a login. Raises ToolFailed."""
-    first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": "n,,n=admin,r=salt"}
+def password_salt(target: ConnectionParams, user: str) -> str:
+    """The salt of a user's password, in base64, as a server sends it in a login. Raises ToolFailed."""
+    name = user.replace("=", "=3D").replace(",", "=2C")  # as SCRAM escapes them
+    first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": f"n,,n={name},r=salt"}
     try:
         with socket.create_connection((target.host, target.port), BUSY_CONNECT_TIMEOUT_S) as plain:
             context = ssl.create_default_context(cafile=target.tls_cert) if target.tls_cert else None
@@ -72,4 +73,4 @@ def admin_salt(target: ConnectionParams) -> str:
         challenge = orjson.loads(received.split(b"\0")[1])["authentication"]
         return str(re.findall(r",s=([^,]+)", challenge)[0])
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise ToolFailed(f"{target.host}:{target.port} did not begin a login of `admin`: {error}") from error
+        raise ToolFailed(f"{target.host}:{target.port} did not begin a login of `{user}`: {error}") from error

@@ -13,7 +13,7 @@ from queue import SimpleQueue
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.connections import SourcePool
-from rewinddb.migration.cutover.worker.identity import admin_salt
+from rewinddb.migration.cutover.worker.identity import password_salt
 from rewinddb.migration.cutover.worker.messages import RequestResult, RunRequest, SourceAdmin
 from rewinddb.migration.cutover.worker.survey import read_inventory, survey
 from rewinddb.migration.cutover.worker.write_block import block_writes, flush, unblock_writes
@@ -84,7 +84,7 @@ class SourceRequestHandler:
         return self._pool
 
     def _read_admin(self) -> SourceAdmin:
-        salt = admin_salt(self._target)
+        salt = password_salt(self._target, "admin")
         if self._target.user != "admin":
             return SourceAdmin(salt, None)
         self._target.connect().close(noreply_wait=False)  # proves that the password is still valid
