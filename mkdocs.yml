@@ -63,6 +63,7 @@ nav:
   - Operate:
       - Deployment: docs/deployment.md
       - Running a server: docs/operations.md
+      - Move to another machine: docs/moving.md
       - Replication and failover: docs/cluster.md
       - Sizing: docs/sizing.md
       - Scaling out: docs/scaling-out.md

@@ -24,7 +24,7 @@ from rewinddb.app.server_process import COMMAND, ServerProcess
 from tests.manual.outputs import matches
 from tests.manual.steps import Step, steps_file
 
-PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl"}
+PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv", "openssl", "tar"}
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
 COMMENT = re.compile(r"\s# .*")
 PLAIN_COMMAND = re.compile(r"""rewinddb (?:[\w ,./:=@+-]|'[^']*'|"[^"$`\\]*")*(?: # .*)?""")  # needs no shell

@@ -42,6 +42,7 @@ log = logging.getLogger("rewinddb.backup")
 
 LABEL_TIMEOUT_S: Final = 5.0  # how long to wait for the label of a new vault
 LEASE_POLL_INTERVAL_S: Final = 0.2
+LEASE_READ_TIMEOUT_S: Final = 15.0  # after that, the backup itself finds out what is wrong with the vault
 CANCELLED_STALL_S: Final = 5.0  # a backup may have been cancelled because its vault does not answer
 RECOVERED: Final = "the job was interrupted, but its base backup was complete"
 INCOMPLETE: Final = "the base backup was not completed"
@@ -159,8 +160,20 @@ class BackupRunner:
         status = self._statuses.get(vault.id)
         return not (vault.claimed or vault.pause) and (status is None or status.state == STARTING)
 
+    def _is_reading_lease(self, vault: VaultDocument) -> bool:
+        if not vault.claimed or vault.pause:
+            return False
+        status = self._statuses.get(vault.id)
+        return status is None or (status.display_state == STARTING and not status.is_leased_elsewhere)
+
     async def _wait_for_lease(self, vaults: Sequence[VaultDocument]) -> None:
         """Waits while all the vaults may be leased to another server. Raises RewindError once that is certain."""
+        # Right after a start, the archiver has not read the leases yet. The backup of a server that was just moved
+        # would then take the old machine's lease for that of a running rival, and fail.
+        for _ in range(round(LEASE_READ_TIMEOUT_S / LEASE_POLL_INTERVAL_S)):
+            if not all(map(self._is_reading_lease, vaults)):
+                break
+            await self._context.sleeper.sleep(LEASE_POLL_INTERVAL_S)
         while True:
             statuses = [self._statuses[vault.id] for vault in vaults if vault.id in self._statuses]
             if not statuses or not all(status.is_leased_elsewhere for status in statuses):

@@ -239,6 +239,16 @@ def set_leases(leader, **states):
         status.state, status.is_leased_elsewhere, status.error = state, state != OK, f"{name} is leased"
 
 
+def test_backup_after_a_start_waits_until_the_lease_is_read(leader):
+    leader.add_vault("moved", claimed=True)
+    leader.statuses["moved"].state = STARTING
+    done = leader.back_up(Member("s2", taken=[COMPLETE]), vaults=["moved"])
+    leader.clock.pump([0.2] * 10)
+    set_leases(leader, moved=REFUSED)
+    leader.advance(1)
+    assert "moved is leased" in outcome_of(done).message
+
+
 @pytest.mark.parametrize("state", [OK, REFUSED])
 def test_backup_waits_while_the_lease_is_uncertain(leader, state):
     leader.add_vault("far")
