@@ -27,8 +27,10 @@ from rewinddb.cli.options import (
     export_option,
     output_options,
     pop_connection_params,
+    same_server,
 )
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, Output, RestoreProgressBar, format_rate
+from rewinddb.cli.retention import pop_retention, retention_options
 from rewinddb.cli.storage import verify_storage
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.vault_arguments import (
@@ -37,8 +39,6 @@ from rewinddb.cli.vault_arguments import (
     image_option,
     now_ms,
     parse_target_in_vault,
-    pop_retention,
-    retention_options,
     split_names,
     vault_options,
 )
@@ -365,7 +365,7 @@ def _format_consolidation(name: str, result: Row) -> list[str]:
 def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     """Delete the base backups and archived log that the retention policy does not keep.
 
-    The retention options need --vault URL. A server's vault has its own policy, set with `rewinddb vault add`.
+    The retention options need --vault URL. A server's vault has its own policy, set with `rewinddb vault update`.
     """
 
     def run_locally(opened: OpenedVault, progress: RestoreProgressBar) -> object:
@@ -392,7 +392,9 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
     task, retention = VaultTask("expire", flags), pop_retention(flags)
     with task.output.errors():
         if retention and not task.vault_args.is_url:
-            raise BadSetting("A server's vault has its own retention policy: see `rewinddb vault add --help`.")
+            options = (f"--{field.replace('_', '-')}={value:g}" for field, value in retention.items())
+            command = same_server("vault", "update", task.vault_args.vault or "NAME", *options)
+            raise BadSetting("A server's vault has its own retention policy.", f"Change it with `{command}`.")
         request = {"task": "delete", "images": list(images)} if images else {"task": "expire"}
         task.run({**request, "dry_run": dry_run}, run_locally, _format_expiry)
 

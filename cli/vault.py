@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import os
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from uuid import uuid4
@@ -19,12 +20,21 @@ from rewinddb.backup.vaults.format.locations import directory_url, local_directo
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
 from rewinddb.cli.backup import DEPTHS
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
-from rewinddb.cli.options import client_options, export_option, file_option, output_options, pop_connection_params
+from rewinddb.cli.options import (
+    client_options,
+    export_option,
+    file_option,
+    output_options,
+    pop_connection_params,
+    same_server,
+)
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
+from rewinddb.cli.retention import NO_RULE, format_retention, pop_retention, retention_options, retention_update_options
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.cli.suggested_commands import complete_commands
-from rewinddb.cli.vault_arguments import VaultArguments, pop_retention, retention_options, split_names, vault_options
+from rewinddb.cli.vault_arguments import VaultArguments, split_names, vault_options
 from rewinddb.cli.vault_listing import format_state, format_status
+from rewinddb.dump.driver_client import PermissionDenied, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.operating_system.os_calls import sync_file
@@ -92,7 +102,25 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
                 output.warn(f"server {server} cannot reach vault {name}, and could not archive as leader: {state}")
         if warning := row.get("storage_warning"):
             output.warn(warning)
-        output.done([_format_vault(row), f"vault {name} added"], row)
+        for line in (*_format_vault(row), f"vault {name} added"):
+            output.result(line)
+        if not (output.quiet or output.as_json):
+            output.notice(_describe_protection(client, row))
+            output.notice(f"    {same_server('backup', '--vault', name)}")
+        output.done([], row)
+
+
+def _describe_protection(client: AdminClient, row: Row) -> str:
+    """A vault that is added again, or continues that of a lost cluster, already has backups."""
+    contents = row["inventory"]
+    if contents is None and row["state"] == OK:
+        with suppress(ToolFailed):  # the vault is added all the same, and the answer below claims nothing
+            contents = client.row("vault_contents", row["name"])
+    if contents is None:
+        return "The vault has not been listed yet. Nothing is restorable until it has a base backup:"
+    if contents["images"] or contents["ranges"]:
+        return "The vault has earlier backups. To be sure that the present state is restorable, take a new one:"
+    return "Nothing is restorable from this vault yet. Take its first base backup with:"
 
 
 def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIMEOUT_S) -> Row:
@@ -131,9 +159,50 @@ def _parse_environment(texts: tuple[str, ...]) -> dict[str, str]:
     return dict(text.split("=", 1) for text in texts)
 
 
-def _format_vault(row: Row) -> str:
+def _format_vault(row: Row) -> list[str]:
     encryption = "encrypted" if row.get("key_file") or row.get("passphrase_file") else "not encrypted"
-    return f"{row['name']}: {row['url']}, {format_status(row)}, {encryption}"
+    return [
+        f"{row['name']}: {row['url']}, {format_status(row)}, {encryption}",
+        f"    retention: {format_retention(row['retention'])}",
+    ]
+
+
+@vault.command("update", epilog=EXIT_CODES)
+@click.argument("name")
+@retention_update_options
+@client_options
+def update(name: str, **flags: Any) -> None:
+    """Change a vault's retention policy.
+
+    Rules that are not given stay, and the value `none` removes one. Without rules, everything is kept.
+    """
+    output, changes = Output(flags), pop_retention(flags)
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        row = client.row_by_name("vaults", name)
+        if not changes:
+            example = same_server("vault", "update", name, "--window-days", 14)
+            raise BadSetting(f"No change of the vault {name} is given.", f"For example, run `{example}`.")
+        policy = {field: value for field, value in {**(row["retention"] or {}), **changes}.items() if value != NO_RULE}
+        client.update("vaults", row["id"], {"retention": r.literal(policy or None)})
+        row = client.row_by_name("vaults", name)
+        _warn_if_declared_otherwise(output, client, name)
+        for line in (*_format_vault(row), f"vault {name} updated"):
+            output.result(line)
+        if policy:
+            output.notice("The policy is applied after each backup. To see what it will delete, run:")
+            output.notice(f"    {same_server('expire', '--vault', name, '--dry-run')}")
+        output.done([], row)
+
+
+def _warn_if_declared_otherwise(output: Output, client: AdminClient, name: str) -> None:
+    try:
+        issues = client.rows("rewinddb_issues")
+    except PermissionDenied as error:
+        output.warn(f"vault {name} is not compared with the settings file. {error.message}")
+        return
+    differences = (issue["info"] for issue in issues if issue["type"] == "backup_settings_differ")
+    if any(one["name"] == name and "retention" in one["fields"] for one in differences):
+        output.warn(f"The settings file declares another retention for the vault {name}. Change it there too.")
 
 
 @vault.command("list", epilog=EXIT_CODES)
@@ -143,7 +212,9 @@ def list_vaults(**flags: Any) -> None:
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         rows = client.rows("vaults")
-        output.done(list(map(_format_vault, rows)) or ["The server has no vaults."], {"vaults": rows})
+        output.done(
+            [line for row in rows for line in _format_vault(row)] or ["The server has no vaults."], {"vaults": rows}
+        )
 
 
 @vault.command("check", epilog=f"{EXIT_CODES} Any failed check is a failure.")

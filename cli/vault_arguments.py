@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 
 ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
-RETENTION_FIELDS: Final = ("keep_images", "keep_full", "keep_days", "window_days", "minimum_images")
 
 _FILE: Final = PathArgument(exists=True, dir_okay=False, path_type=Path)
 _option = partial(click.option, cls=SectionOption, section=VAULT)
@@ -46,20 +45,6 @@ vault_options = combine(
 image_option = click.option(
     "--image", metavar="NAME", help="Start from this base backup. [the latest one before the target]"
 )
-retention_options = combine(
-    click.option("--keep-images", type=click.IntRange(1), help="Retention: keep the latest N base backups."),
-    click.option(
-        "--keep-full", type=click.IntRange(1), help="Retention: keep the latest N full backups and later ones."
-    ),
-    click.option("--keep-days", type=float, help="Retention: keep the base backups of the last N days."),
-    click.option("--window-days", type=float, help="Retention: keep any time of the last N days restorable."),
-    click.option("--minimum-images", type=click.IntRange(1), help="Retention: keep at least N base backups."),
-)
-
-
-def pop_retention(flags: dict[str, Any]) -> dict[str, Any]:
-    """Removes the options of `retention_options` from `flags` and returns those that were given."""
-    return {field: value for field in RETENTION_FIELDS if (value := flags.pop(field)) is not None}
 
 
 class OpenedVault(NamedTuple):

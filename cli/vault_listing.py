@@ -6,9 +6,10 @@ from collections.abc import Sequence
 from typing import Final
 
 from rewinddb.cli.admin_client import FAILED, SUCCESSFUL, Row
+from rewinddb.cli.retention import format_retention
 from rewinddb.model.formatting import format_size, format_time, plural
 
-_STATUS_FIELDS: Final = ("state", "error", "gap", "shipped_index", "required", "missing")
+_STATUS_FIELDS: Final = ("state", "error", "gap", "shipped_index", "required", "missing", "retention")
 
 
 def summarize_vault(contents: Row, vault: Row | None, tasks: Sequence[Row]) -> Row:
@@ -80,6 +81,7 @@ def format_vault(summary: Row) -> list[str]:
     lines = [f"vault: {title}"]
     if "state" in summary:
         lines.append(f"    status: {format_status(summary)}")
+        lines.append(f"    retention: {format_retention(summary['retention'])}")
     if summary["log"] is None:
         return lines
     lines.append(f"    encryption: {'yes' if summary['encrypted'] else 'none'}")

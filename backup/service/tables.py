@@ -204,4 +204,5 @@ def _check_unique(
     table: str, existing: Mapping[str, VaultDocument | ScheduleDocument], new: VaultDocument | ScheduleDocument
 ) -> None:
     if any(other.name == new.name and other.id != new.id for other in existing.values()):
-        raise refuse(f"`{new.name}` exists already in `{table}`.")
+        hint = " To change its retention, see `rewinddb vault update --help`." if table == VAULTS.name else ""
+        raise refuse(f"`{new.name}` exists already in `{table}`.{hint}")

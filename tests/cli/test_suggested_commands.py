@@ -29,6 +29,6 @@ def test_suggested_commands_and_options_exist():
     packages = [path for path in Path(rewinddb.__file__).parent.iterdir() if path.is_dir()]
     sources = [file.read_text() for package in packages for file in package.rglob("*.py")]
     suggestions = {found for source in sources for found in SUGGESTION.findall(source)}
-    assert "vault add --help" in suggestions
+    assert "vault update --help" in suggestions
     for words in map(str.split, sorted(suggestions)):
         assert {word for word in words if re.fullmatch("--?[a-z][a-z-]*", word)} <= options_of(words), words

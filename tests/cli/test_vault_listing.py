@@ -10,6 +10,7 @@ VAULT = {
     "state": "ok",
     "error": None,
     "gap": 0.0,
+    "retention": None,
     "shipped_index": 9,
     "required": True,
     "missing": None,

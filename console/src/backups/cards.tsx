@@ -4,6 +4,20 @@ import { Pill } from '../components/controls';
 import type { JobDocument, TaskJob } from '../reql/rows';
 import { type Vault, isUnavailable, reportsOf } from '../state/server';
 
+function formatRetention(retention: Vault['retention']): string {
+  const rule = (field: string, before: string, unit: string): string[] =>
+    retention?.[field] ? [`${before} ${plural(Number(retention[field]), unit)}`] : [];
+  const rules = [
+    ...rule('window_days', 'any time of the last', 'day'),
+    ...rule('keep_days', 'the base backups of the last', 'day'),
+    ...rule('keep_full', 'all since the latest', 'full backup'),
+    ...rule('keep_images', 'the latest', 'base backup'),
+  ];
+  return rules.length
+    ? [...rules, ...rule('minimum_images', 'at least', 'base backup')].join('; ')
+    : 'everything is kept';
+}
+
 export function VaultCard({
   vault,
   tasks,
@@ -53,6 +67,8 @@ export function VaultCard({
         <dd>{vault.gap === null ? 'unknown' : vault.gap < 1 ? 'less than a second' : seconds(vault.gap)}</dd>
         <dt>Earliest restore</dt>
         <dd>{since ? formatTime(since) : inventory ? 'none: no usable base backup' : 'unknown'}</dd>
+        <dt>Retention</dt>
+        <dd>{formatRetention(vault.retention)}</dd>
         <dt>Size</dt>
         <dd>
           {inventory
