@@ -39,6 +39,7 @@ class ShapeStats(msgspec.Struct, array_like=True, gc=False):
         incarnation: Tells the user from earlier ones of the same name.
         index: The index that the latest call used; empty if it used none.
         advice: An index that would spare it a table scan.
+        is_analyzed: Advice was sought, so that a lack of it withdraws the advice of earlier totals.
     """
 
     user: str
@@ -53,6 +54,7 @@ class ShapeStats(msgspec.Struct, array_like=True, gc=False):
     rows_returned: int = 0
     index: str = ""
     advice: IndexSuggestion | None = None
+    is_analyzed: bool = False
 
     @property
     def id(self) -> str:
@@ -67,7 +69,8 @@ class ShapeStats(msgspec.Struct, array_like=True, gc=False):
         self.rows_read += other.rows_read
         self.rows_returned += other.rows_returned
         self.index = other.index or self.index
-        self.advice = other.advice or self.advice
+        self.advice = other.advice if other.is_analyzed else other.advice or self.advice
+        self.is_analyzed |= other.is_analyzed
 
 
 class Entry:
@@ -317,8 +320,10 @@ class Call:
         if not totals.query or totals.calls.bit_count() > 1:
             self._analyses_left = 0
             return
+        found = suggest()  # may wait for the disk, and the totals may be taken or reset meanwhile
         self._analyses_left -= 1
-        found, totals.advice = suggest(), None  # earlier advice may have lacked a sample, as after a restart
+        totals = self._stats.entry(self._user, self._texts, self._parameters).totals
+        totals.advice, totals.is_analyzed = None, True
         if found is not None and all(name in totals.query for path in found.paths for name in path):
             totals.advice, self._analyses_left = found, 0
 

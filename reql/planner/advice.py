@@ -11,8 +11,10 @@ from typing import Final
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import OTHER_KEY
 from rewinddb.model.key_splits import split_points
+from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.index_suggestion import IndexSuggestion
+from rewinddb.reql.context.prefetch import prefetch_scan
 from rewinddb.reql.planner.conditions import FieldPath, Subject, field_path, field_subject, subject_term
 from rewinddb.reql.planner.estimates import (
     MAX_CANDIDATES,
@@ -168,14 +170,17 @@ class _Advisor:
 
 
 def _sample(env: Env, source: ScannedTable) -> list[bytes]:
-    """Returns rows from all parts of a table, or none if they would have to come from a slow disk."""
+    """Returns rows from all parts of a table. From a slow disk they are loaded together, while other queries run."""
     data, table_id = estimation_data(env), source.table.table_id
-    if env.world.disk.is_cold(table_id):
-        return []
+    for reverse in (False, True):
+        source.prefetch(env, 0, ALL_KEYS, 1, reverse)
     first, last = (data.scan_rows(table_id, *ALL_KEYS, 1, reverse)[1] for reverse in (False, True))
+    ranges = [(point, ALL_KEYS[1]) for point in split_points(first, last, SAMPLE_POINTS)]
+    if env.world.disk.is_cold(table_id):
+        prefetch_scan(env, source.table, ScanChunk(0, ranges, ROWS_PER_POINT))
     rows: dict[bytes, None] = {}
-    for point in split_points(first, last, SAMPLE_POINTS):
-        rows |= dict.fromkeys(data.scan_rows(table_id, point, ALL_KEYS[1], ROWS_PER_POINT)[0])
+    for keys in ranges:
+        rows |= dict.fromkeys(data.scan_rows(table_id, *keys, ROWS_PER_POINT)[0])
         if sum(map(len, rows)) > MAX_SAMPLE_BYTES:
             break
     return list(rows)

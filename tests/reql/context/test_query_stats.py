@@ -122,6 +122,18 @@ def test_advice_that_no_longer_holds_is_withdrawn(world):
     assert by_query(world)[text].advice is None
 
 
+def test_later_totals_of_a_reader_withdraw_advice(world):
+    query = TABLE.filter({"email": "secret1"})
+    world.query_stats.take()
+    world.run(query)
+    [totals] = world.query_stats.take()
+    assert totals.advice is not None
+    world.run(TABLE.insert([{"email": "secret1"}] * 2000))
+    world.run(query)
+    totals.add(by_query(world)[totals.query])
+    assert totals.advice is None
+
+
 def test_indexes_and_default_databases_tell_shapes_apart(world):
     world.run(TABLE.index_create("group"))
     world.query_stats.take()

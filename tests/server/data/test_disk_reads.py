@@ -477,3 +477,12 @@ def test_follower_applies_an_entry_although_it_cannot_read_ahead(cold):
     log.entries = Mock(side_effect=Unreadable)
     PrefetchingMachine(server.machine, server.disk, log, lambda: False).apply([(log.all[0].index, payload)])
     assert server.machine.store.count(server.table_id) == ROWS - 1
+
+
+@pytest.mark.parametrize(("condition", "is_advised"), [(r.row["text"] != "a", False), (r.row["text"] == "a", True)])
+def test_first_index_advice_rests_on_a_sample(cold, condition, is_advised):
+    server = cold()
+    before = read_bytes()
+    server.run(table.filter(condition).count())
+    assert read_bytes() - before < BLOCK_BYTES
+    assert any(totals.advice for totals in server.world.query_stats.snapshot()) == is_advised
