@@ -27,7 +27,7 @@ from rewinddb.app.worker import INTERACTIVE_NICENESS
 from rewinddb.branches import process
 from rewinddb.branches.disk import disk_for_branch
 from rewinddb.branches.http_relay import RelayServer
-from rewinddb.branches.record import USED_FILE
+from rewinddb.branches.record import LOGIN_REFUSED_FILE, USED_FILE
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.server.host import log_output
 from rewinddb.server.host.data_directory import DataDirectory
@@ -66,7 +66,8 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         daemon = Daemon(settings, directory, loop, inherited)
         if launch.refusal:
             daemon.refuse_writes(launch.refusal)
-        daemon.assembly.clients.users.on_next_login = partial(_mark_used, log_file.with_name(USED_FILE))
+        daemon.assembly.clients.users.on_next_login = partial(_record_login, log_file.with_name(USED_FILE))
+        daemon.assembly.clients.login.on_next_failure = partial(_record_login, log_file.with_name(LOGIN_REFUSED_FILE))
         parent.follow(daemon, loop, launch.idle_s)
         code = daemon.run()
         directory.close()
@@ -77,7 +78,7 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         os._exit(code)  # blocked threads would delay a normal exit
 
 
-def _mark_used(marker: Path) -> None:
+def _record_login(marker: Path) -> None:
     try:
         marker.touch()
     except OSError as error:  # a full disk must not prevent the login

@@ -18,7 +18,7 @@ from typing import Final
 from rewinddb.branches.disk import BranchSize
 from rewinddb.branches.prepare.statements import StatementReport
 from rewinddb.branches.process import BranchProcess
-from rewinddb.branches.record import LOG_FILE, USED_FILE, BranchRecord
+from rewinddb.branches.record import LOG_FILE, LOGIN_REFUSED_FILE, USED_FILE, BranchRecord
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -65,6 +65,10 @@ class Branch:
     def is_used(self) -> bool:
         """Whether a client has logged in since the branch was created or reset."""
         return (self.folder / USED_FILE).exists()
+
+    @property
+    def has_refused_login(self) -> bool:
+        return (self.folder / LOGIN_REFUSED_FILE).exists()
 
     def listen(self, sockets: list[socket.socket]) -> None:
         """Starts the branch's process when a client connects to one of these listening sockets."""

@@ -27,6 +27,7 @@ CREATING_SUFFIX: Final = ".making"
 DROPPED_SUFFIX: Final = ".dropped"
 REPLACED_SUFFIX: Final = ".replaced"  # the previous directory during a reset, until the new one has its name
 USED_FILE: Final = "used"
+LOGIN_REFUSED_FILE: Final = "login_refused"
 
 
 class BranchRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -56,6 +56,7 @@ class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
     port: int | UnsetType = UNSET
     pid: int | UnsetType | None = UNSET
     used: bool | UnsetType = UNSET
+    login_refused: bool | UnsetType = UNSET
     log_index: int | UnsetType = UNSET
     moment: Timestamp | UnsetType = UNSET
     made: Timestamp | UnsetType = UNSET
@@ -178,6 +179,7 @@ def _row(branch: Branch, server: str) -> BranchRow:
         port=record.port,
         pid=None if branch.process is None else branch.process.pid,
         used=branch.is_used,
+        login_refused=branch.has_refused_login or UNSET,
         log_index=record.log_index,
         moment=Timestamp.at(record.moment_ms),
         made=Timestamp.at(record.made_ms),

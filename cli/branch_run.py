@@ -85,7 +85,7 @@ def run_in_branch(
                 changes = read_branch_diff(client, branch["name"], quiet=output.quiet)
         if options.requires_use or not options.allows_unused:
             with _raise_or_warn(options.requires_use and code == 0, output):
-                _check_used(client, branch["name"])
+                _check_used(client, branch["name"], has_failed=code != 0)
         return code, changes
 
 
@@ -130,16 +130,22 @@ def _keep(client: AdminClient, branch: Row, output: Output) -> None:
     )
 
 
-def _check_used(client: AdminClient, name: str) -> None:
-    """Raises ToolFailed unless a client has logged in to the branch."""
+def _check_used(client: AdminClient, name: str, *, has_failed: bool) -> None:
+    """Raises ToolFailed unless a client has logged in to the branch, or if a refused login may explain a failure."""
     row = client.row("branches", name)
     if row is None:
         raise ToolFailed(f"The branch {name} was dropped while the command ran, so its use is unknown.")
+    if row.get("login_refused") and (has_failed or not row["used"]):
+        raise ToolFailed(
+            "The command reached the branch, but a login was refused.",
+            "The branch has its own password. Make the command read RETHINKDB_PASSWORD, or pass --keep-passwords."
+            if row["own_password"]
+            else "Check the command's user name and password.",
+        )
     if not row.get("used", True):  # a server of an earlier release does not report it
         raise ToolFailed(
             "The command never connected to the branch. If it used a database, that may have been production.",
-            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If its login was refused, make it read "
-            "RETHINKDB_PASSWORD too, or pass --keep-passwords. If it needs no database, pass --allow-unused.",
+            "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If it needs no database, pass --allow-unused.",
         )
 
 

@@ -259,6 +259,7 @@ class UserDirectory:
         self._lookup = lookup
         self._secret = secret
         self._throttle = LoginThrottle(seconds)
+        self.on_next_failure: Callable[[], object] | None = None  # called once, before the client learns of it
         self._verified_keys: OrderedDict[bytes, Credential] = OrderedDict()  # by key digest; avoids repeating PBKDF2
         self._is_empty_password: dict[Credential, bool] = {}  # for the current credential only
 
@@ -283,6 +284,9 @@ class UserDirectory:
     def record_attempt(self, address: str, user: str, success: bool) -> None:
         """Records the outcome of an attempt."""
         self._throttle.record_attempt(address, user, success)
+        if not success and self.on_next_failure is not None:
+            notify, self.on_next_failure = self.on_next_failure, None
+            notify()
 
     def verify_key(self, user: str, key: bytes) -> bool:
         """Whether `key` is the user's password. May cost `iterations` rounds of PBKDF2: see `is_cheap_to_verify`."""

@@ -276,7 +276,15 @@ def test_run_uses_temporary_branch(serve, tmp_path, password):
     assert r.table("t").count().run(conn) == 1
 
 
+WRONG_LOGIN = "import os, rethinkdb; rethinkdb.r.connect(port=os.environ['RETHINKDB_DRIVER_PORT'], password='old')"
 PORT_PROBE = "import os, socket; socket.create_connection(('127.0.0.1', os.environ['RETHINKDB_DRIVER_PORT'])).close()"
+
+
+def test_run_reports_a_refused_login(serve):
+    server = serve()
+    r.db("rethinkdb").table("users").insert({"id": "app", "password": "old"}).run(server.connect())
+    code, _, complaints = said(server, "run", "--", sys.executable, "-c", WRONG_LOGIN)
+    assert code == 1 and "--keep-passwords" in complaints and "production" not in complaints
 
 
 def test_run_reports_a_command_that_never_logs_in(serve):
