@@ -12,25 +12,29 @@ import re
 import time
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from datetime import datetime
 from itertools import chain
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
-from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, PermissionDenied, r
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
 from rewinddb.dump.formats.archive_format import encode_info
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection
-from rewinddb.dump.source import SourceTable, TablePrefetcher, check_tables_not_replaced, open_source
-from rewinddb.model.selection import Selection
+from rewinddb.dump.source import DumpSource, SourceTable, TablePrefetcher, check_tables_not_replaced, open_source
+from rewinddb.model.errors import ToolFailed
+from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 from rewinddb.operating_system.publishing import publish_directory
 
 _SPREADSHEET_DELIMITER = re.compile(r"[,;\t]")  # a spreadsheet may split unquoted text at each of them
 _FORMULA_PREFIXES = tuple("=+-@\uff1d\uff0b\uff0d\uff20")
+
+READER_NOTICE: Final = "The .info files lack table settings and write hooks. An export by `admin` has them."
 
 
 @dataclass(frozen=True)
@@ -63,13 +67,16 @@ def default_export_directory() -> Path:
 def export(options: ExportOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> DumpSummary:
     """Writes the directory; `notify` receives notices, `warn` what it lacks. On RewindError, no directory is left."""
     started_s = time.monotonic()
-    with (
-        publish_directory(options.directory, ".exporting") as partial,
-        open_source(options.target, options.selection, notify, options.outdated) as source,
-    ):
+    with publish_directory(options.directory, ".exporting") as partial, ExitStack() as stack:
+        try:
+            source = stack.enter_context(open_source(options.target, options.selection, notify, options.outdated))
+        except PermissionDenied as denied:
+            source = stack.enter_context(closing(_open_as_reader(options, denied)))
+            source.tables.extend(_readable_tables(source.session, options.selection))
+        is_reader = "at" in source.options
         for warning in source.warnings:
             warn(warning)
-        is_one_point = source.view is not None  # read now: closing the source clears the view
+        is_one_point = is_reader or source.view is not None  # read now: closing the source clears the view
         streams = TablePrefetcher(source, options.clients)
         try:
             total = sum(table.rows_estimate for table in source.tables)
@@ -78,7 +85,8 @@ def export(options: ExportOptions, notify: Callable[[str], None], warn: Callable
                     _write_table(options, partial, table, streams.rows(index), bar, notify)
                     for index, table in enumerate(source.tables)
                 )
-            check_tables_not_replaced(source)
+            if not is_one_point:
+                check_tables_not_replaced(source)
         finally:
             streams.stop()
     return DumpSummary(
@@ -88,8 +96,45 @@ def export(options: ExportOptions, notify: Callable[[str], None], warn: Callable
         hooks=sum(table.hook is not None for table in source.tables),
         is_one_point=is_one_point,
         seconds=time.monotonic() - started_s,
-        notices=source.notices,
+        notices=[*source.notices, READER_NOTICE] if is_reader else source.notices,
     )
+
+
+def _open_as_reader(options: ExportOptions, denied: PermissionDenied) -> DumpSource:
+    """Opens the server for a user who may not take a view. The run option `at` gives one point in time too.
+
+    Raises `denied` where that cannot replace a view: without a leader, on RethinkDB, and on a proxy of RethinkDB,
+    whose `at` reads a replica that may lag.
+    """
+    with closing(DriverSession(options.target)) as session:
+        if options.outdated or not _has_views(session):
+            raise denied
+        at = {"at": session.run("read the time", r.now().to_iso8601())}
+    return DumpSource(options.target, "", DriverSession(options.target, at), None, at)
+
+
+def _has_views(session: DriverSession) -> bool:
+    try:
+        session.run("find the views", r.db(SYSTEM_DATABASE).table("views").is_empty())
+    except ToolFailed as error:
+        return isinstance(error, PermissionDenied)  # which only a table that exists can cause
+    return True
+
+
+def _readable_tables(session: DriverSession, selection: Selection) -> Iterator[SourceTable]:
+    """Describes the selected tables without the system tables. Raises PermissionDenied if one cannot be read."""
+    databases = r.db_list().difference([SYSTEM_DATABASE])
+    tables = dict(session.run("list tables", databases.map(lambda db: [db, r.db(db).table_list()])))
+    for name in selection.choose([TableName(db, one) for db in tables for one in tables[db]], tables):
+        table = r.db(name.database).table(name.table)
+        try:
+            session.run(f"read {name}", table.is_empty())
+        except PermissionDenied as error:
+            error.hint = "An export needs `read` and `history` on each table. Select tables with -e DB.TABLE."
+            raise
+        info = session.run(f"table info: {name}", table.info())
+        indexes = session.run(f"table index data {name}", table.index_status(), binary_format="raw")
+        yield SourceTable(name, info["id"], info["primary_key"], info, indexes, None, {})
 
 
 def _write_table(

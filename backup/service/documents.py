@@ -420,7 +420,7 @@ def _check_vault_names(catalog: Catalog, names: Iterable[str]) -> None:
     if not known:
         raise refuse(
             "There is no vault to keep a backup in. Add one: `rewinddb vault add main file:///var/backups/rewinddb` or "
-            "r.db('rethinkdb').table('vaults').insert({name: 'main', url: 'file:///var/backups/rewinddb'})"
+            "r.db('rethinkdb').table('vaults').insert({'name': 'main', 'url': 'file:///var/backups/rewinddb'})"
         )
     for name in names:
         if name not in known:

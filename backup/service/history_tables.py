@@ -11,8 +11,8 @@
 A worker process computes each row from its key, so these tables support `get` but are empty when scanned.
 Meanwhile, `get(["progress", key])` on one of the first four returns the `percent` that is done.
 
-Only `writes` is open to all users. They see the writes to the tables that they may read, and `admin` also sees catalog
-changes. It shows no row values, not even keys.
+`writes` is open to all users. They see the writes to the tables that they may read, and `admin` also sees catalog
+changes. It shows no row values, not even keys. `history` and `differences` are open too, within `past_access`.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.recovery.queries.activity import MAX_STEPS, FindActivity
 from rewinddb.backup.recovery.queries.diff import DiffPage
+from rewinddb.backup.recovery.queries.past_access import PastAccessDenied, Viewer
 from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.recovery.queries.write_search import (
     ChangeRow,
@@ -36,13 +37,13 @@ from rewinddb.backup.recovery.queries.write_search import (
 )
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
-from rewinddb.backup.service.table_successors import readable_uuids, uuids_named
+from rewinddb.backup.service.table_successors import readable_uuids, uuids_named, viewer_of
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.documents import Row, replace, to_datum
-from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, RewindError
 from rewinddb.model.features import UNDO_SELECTIONS
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
@@ -51,6 +52,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.driver_syntax import JAVASCRIPT, PYTHON
+from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser
@@ -73,10 +75,11 @@ OnProgress = Callable[[Progress], None]
 
 def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[SystemTable]:
     def history(env: Env, key: Any, on_progress: OnProgress) -> object:
-        return env.fibers.wait(reader.run(parse_history_key(key), on_progress=on_progress))
+        request = replace(parse_history_key(key), viewer=_viewer(env))
+        return env.fibers.wait(reader.run(request, on_progress=on_progress))
 
     def differences(env: Env, key: Any, on_progress: OnProgress) -> object:
-        request = parse_diff_key(key)
+        request = replace(parse_diff_key(key), viewer=_viewer(env))
         return env.fibers.wait(reader.run(request, request.first, request.second, on_progress=on_progress))
 
     def activity(env: Env, key: Any, on_progress: OnProgress) -> object:
@@ -84,7 +87,7 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         return env.fibers.wait(reader.run(request, on_progress=on_progress))
 
     def writes(env: Env, key: Any, on_progress: OnProgress) -> object:
-        writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.data.catalog
+        writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.world.data.catalog
         ends = list(map(time_to_text, key[:2]))
         since, until = (end if at is None else "" for end, at in zip(ends, _times(ends, reader.now_ms()), strict=True))
         writes_filter = dataclasses.replace(
@@ -112,11 +115,16 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
 
     return [
         computed_table("vault_contents", vault_contents),
-        computed_table("history", with_progress(history)),
-        computed_table("differences", with_progress(differences)),
+        computed_table("history", with_progress(history), is_open=True),
+        computed_table("differences", with_progress(differences), is_open=True),
         computed_table("activity", with_progress(activity)),
         computed_table("writes", with_progress(writes), is_open=True),
     ]
+
+
+def _viewer(env: Env) -> Viewer | None:
+    """The present grants decide, even in a query that reads a view or the past."""
+    return None if env.permissions is None else viewer_of(env.world.data.catalog, env.user)
 
 
 def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable[[Env, Any], object]:
@@ -159,6 +167,8 @@ def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bo
         try:
             result = compute(env, key)
         except RewindError as error:
+            if isinstance(error, WorkerFailed) and error.kind == PastAccessDenied.__name__:
+                raise ReqlPermissionError(error.message) from error
             raise ReqlOpFailedError(str(error)) from error
         return None if result is None else {"id": key, **to_datum(result)}
 
@@ -259,6 +269,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         is_each=fields.flag("each", default=False),
         largest=fields.flag("largest", default=False),
         folds=fields.flag("fold", default=False),
+        counts_jobs=fields.flag("count_jobs", default=False),
         only_drops=fields.flag("drops", default=False),
         limit=fields.number("limit", MAX_WRITES, 1, MAX_WRITES),
     )
@@ -284,7 +295,7 @@ def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: Writes
         if name.database in catalog.databases and name.table in (None, *catalog.databases[name.database].tables)
     }
     unknown, user = [name for name in report.unknown or () if name not in present], writes_filter.user
-    has_none = not report.writes and not report.unknown_origin
+    has_none = not (report.writes or report.unknown_origin or report.jobs)
     if (
         writes_filter.readable is None
         and has_none

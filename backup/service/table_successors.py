@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from rewinddb.backup.recovery.queries.past_access import Viewer
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect_types import CreateDatabase, CreateTable, PutSystem
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
-from rewinddb.model.users import HISTORY, current_grants
+from rewinddb.model.users import HISTORY, USERS, User, current_grants
 from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
 
 
@@ -42,3 +45,19 @@ def readable_uuids(catalog: Catalog, user: str) -> frozenset[str]:
         for uuid, table in tables
         if all(permissions.has(name, table.database, table.uuid) for name in ("read", HISTORY))
     )
+
+
+def viewer_of(catalog: Catalog, user: str) -> Viewer:
+    """Returns what a worker needs to check a user's permissions on the past. It has no credentials."""
+    grants = current_grants(catalog, user)
+    account = User(salt="", stored_key="", server_key="", iterations=0, has_password=True, permissions=grants)
+    effects: list[Effect] = [
+        *(CreateDatabase(one.uuid, one.name) for one in catalog.databases_by_uuid.values()),
+        *(
+            CreateTable(one.table_id, one.uuid, one.database, one.name, one.primary_key, {})
+            for one in catalog.tables.values()
+        ),
+        *(PutSystem(DROPPED_GRANTS.name, *record) for record in catalog.documents(DROPPED_GRANTS.name).items()),
+        USERS.put(Catalog(), user, account),
+    ]
+    return Viewer(user, encode(effects, 0), readable_uuids(catalog, user))

@@ -20,6 +20,7 @@ from typing import Any, Final, NamedTuple
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
@@ -109,6 +110,7 @@ class DiffReport(Struct, frozen=True, kw_only=True, rename={"first": "from", "se
     tables: list[TableReport]
     older_tables: int
     not_in_step: list[GapReport] | UnsetType = UNSET
+    restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
 
 
 @dataclass(slots=True)
@@ -222,11 +224,12 @@ def compare(
     page: DiffPage = ALL_KEYS,
     scratch: Path | None = None,
     progress: Progress = lambda phase, done, total: None,
+    access: PastAccess | None = None,
 ) -> DiffResult:
     """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
     `scratch` is the directory for temporary files, or None for the system's. Raises BadSetting if the second target
-    precedes the first, NotFoundAtTarget, or the errors of `plan_restore`.
+    precedes the first, NotFoundAtTarget, PastAccessDenied, or the errors of `plan_restore`.
     """
     contents, early = history.contents, history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
@@ -237,7 +240,7 @@ def compare(
     start, end = before.state, after.state
     if end.log_index < start.log_index:
         raise BadSetting("The second recovery target is before the first.")
-    pairs = _pair_tables(before, after, names)
+    pairs = _pair_tables(before, after, names, access or PastAccess())
     written = {table_id for table_id, log_index in after.last_written.items() if log_index > start.log_index}
     with TemporaryDirectory(prefix="diff-", dir=scratch) as folder, rejecting_malformed_effects():
         changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
@@ -267,8 +270,10 @@ def _reporting(source: RestoreSource, report: Callable[[int, int], None]) -> Res
     return replace(source, log=TransformedLog(source.log, counted))
 
 
-def _pair_tables(before: TargetScan, after: TargetScan, names: Collection[TableName]) -> list[_Pair]:
-    """Pairs the tables of the two states by UUID."""
+def _pair_tables(
+    before: TargetScan, after: TargetScan, names: Collection[TableName], access: PastAccess
+) -> list[_Pair]:
+    """Pairs the tables of the two states by UUID, except those that the user may not read in one of them."""
     old, new = ({table.uuid: table for table in select_tables(state, ())} for state in (before, after))
     by_name: dict[TableName, set[str]] = {}
     for state, tables in ((before, old), (after, new)):
@@ -276,7 +281,19 @@ def _pair_tables(before: TargetScan, after: TargetScan, names: Collection[TableN
             for name in (named := state.table_name(table), TableName(named.database)):
                 by_name.setdefault(name, set()).add(uuid)
     select_tables(after, [name for name in names if name not in by_name])  # raises with suggestions
-    requested = {uuid for name in names for uuid in by_name.get(name, ())} if names else {*old, *new}
+
+    def is_allowed(uuid: str) -> bool:
+        sides = ((before, old.get(uuid)), (after, new.get(uuid)))
+        return all(access.allows(table.database, uuid, state.table_name(table)) for state, table in sides if table)
+
+    requested: set[str] = set()
+    selectors: list[TableName | None] = [*names] or [None]
+    for selector in selectors:
+        selected = {*old, *new} if selector is None else by_name.get(selector, set())
+        allowed = set(filter(is_allowed, sorted(selected)))
+        if selected and not allowed:
+            raise access.refusal(selector)
+        requested |= allowed
 
     def pair(was: Table | None, now: Table | None) -> _Pair:
         diff = TableDiff(before.table_name(was) if was else None, after.table_name(now) if now else None)

@@ -17,6 +17,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace as replace_fields
 
 from rewinddb.backup.recovery.queries.diff import ALL_KEYS, DiffPage, DiffReport, compare
+from rewinddb.backup.recovery.queries.past_access import PastAccess, Viewer
 from rewinddb.backup.recovery.queries.versions import DocumentVersion, VersionRow, document_versions
 from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
 from rewinddb.backup.recovery.reading.history import History
@@ -289,6 +290,7 @@ class DocumentHistory(Struct, frozen=True, kw_only=True):
     Attributes:
         known_since: the start of the history that was searched.
         more: whether there are older versions, or may be in a vault that was not searched. Set only with a limit.
+        restricted: set if the user's permissions hide a part of the table's past.
     """
 
     table: str
@@ -298,6 +300,7 @@ class DocumentHistory(Struct, frozen=True, kw_only=True):
     versions: list[VersionRow]
     more: bool | UnsetType = UNSET
     not_in_step: list[GapReport] | UnsetType = UNSET
+    restricted: bool | UnsetType = UNSET
 
 
 class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", frozen=True, kw_only=True):
@@ -311,6 +314,7 @@ class FindVersions(SimpleHistoryRequest[DocumentHistory], tag="find_versions", f
     key: Any
     limit: int | None = None
     is_local: bool = False
+    viewer: Viewer | None = None
 
 
 def find_versions(request: FindVersions, pipe: SimplePipe) -> DocumentHistory:
@@ -332,6 +336,7 @@ class _FoundVersions(NamedTuple):
     versions: list[DocumentVersion]  # oldest first; one more than the limit, if there is one
     since: BaseState | None
     gaps: list[GapReport]
+    is_restricted: bool
 
 
 def _search_versions(request: FindVersions, history: History, spans: Sequence[HistorySpan]) -> _FoundVersions:
@@ -342,11 +347,13 @@ def _search_versions(request: FindVersions, history: History, spans: Sequence[Hi
         for table_id in table_ids:
             extend_gaps(gaps.setdefault(table_id, []), walk.replication_gaps.between(table_id, 0, MAX_TIME_MS))
 
-    found = document_versions(spans, name, key, on_span_end, None if request.limit is None else request.limit + 1)
+    access, limit = PastAccess(request.viewer), None if request.limit is None else request.limit + 1
+    found = document_versions(spans, name, key, on_span_end, limit, access)
     return _FoundVersions(
         [replace(one, time_ms=corrected_ms(corrections, one.log_index, one.time_ms)) for one in found],
         spans[0].base if spans else None,
         [{"table": str(name), **format_gap(gap)} for table_id in sorted(gaps) for gap in gaps[table_id]],
+        bool(access.missing),
     )
 
 
@@ -369,6 +376,7 @@ def _history_row(request: FindVersions, found: _FoundVersions) -> DocumentHistor
         versions=[version.as_row() for version in (versions if limit is None else versions[::-1][:limit])],
         more=UNSET if limit is None else len(versions) > limit,
         not_in_step=found.gaps or UNSET,
+        restricted=found.is_restricted or UNSET,
     )
 
 
@@ -379,6 +387,7 @@ class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=T
     second: str
     names: list[str] = []
     page: DiffPage = ALL_KEYS
+    viewer: Viewer | None = None
 
 
 def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
@@ -389,4 +398,6 @@ def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
         first, second = (resolve_stop(history.contents, target, history.log) for target in targets)
         with _explaining_unknown_tables(history.plan(first).image), suggesting_cheaper_way(SMALLER_DIFF):
             names = [parse_name(name) for name in request.names]
-            return compare(history, first, second, names, request.page, source.make_scratch(), pipe.step).report()
+            access = PastAccess(request.viewer)
+            found = compare(history, first, second, names, request.page, source.make_scratch(), pipe.step, access)
+            return replace_fields(found.report(), restricted=bool(access.missing) or UNSET)

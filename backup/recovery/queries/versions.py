@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec import Struct
 
+from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry
@@ -50,6 +51,19 @@ The first may be the end of a restore that wrote the row earlier, and the next a
 OnSpanEnd = Callable[[LogWalk, Collection[int]], None]
 
 
+class _Identity(NamedTuple):
+    """A table at the time of a version."""
+
+    database_uuid: str
+    uuid: str
+    name: TableName
+
+    @classmethod
+    def of(cls, catalog: Catalog, table_id: int) -> _Identity:
+        table = catalog.tables[table_id]
+        return cls(table.database, table.uuid, table_name(catalog, table))
+
+
 @dataclass(frozen=True, slots=True)
 class DocumentVersion:
     """A document as of the entry `log_index`.
@@ -64,11 +78,15 @@ class DocumentVersion:
     time_ms: int
     change: str
     table_id: int
-    table: TableName
+    identity: _Identity
     row: bytes | None
     gap: bool = False
     query: str = ""
     origin: Origin | UnknownOrigin = UNMARKED
+
+    @property
+    def table(self) -> TableName:
+        return self.identity.name
 
     def as_row(self) -> VersionRow:
         return VersionRow(
@@ -76,6 +94,7 @@ class DocumentVersion:
             format_time(self.time_ms),
             self.change,
             str(self.table),
+            self.identity.uuid,
             None if self.row is None else d.loads(self.row),
             self.gap,
             self.query or None,
@@ -90,6 +109,7 @@ class VersionRow(Struct, frozen=True):
     time: str
     change: str
     table: str
+    table_id: str
     row: Any
     gap: bool
     query: str | None
@@ -120,7 +140,7 @@ class _Write(NamedTuple):
     """What one entry made of the document in one table."""
 
     row: bytes | None
-    table: TableName
+    table: _Identity
     is_drop: bool = False
     by: QueryEffects | None = None
     is_insert: bool = False  # according to the origin mark
@@ -132,12 +152,15 @@ def document_versions(
     key: bytes,
     on_span_end: OnSpanEnd = lambda walk, table_ids: None,
     limit: int | None = None,
+    access: PastAccess | None = None,
 ) -> list[DocumentVersion]:
     """Returns the versions of a document in the spans, or the newest `limit` of them, oldest first.
 
     `on_span_end` is called after each span with the IDs of the tables that had the name. Raises NotFoundAtTarget if no
-    table had it, or OutsideHistory if one may have had it in a missing part of the log.
+    table had it, or OutsideHistory if one may have had it in a missing part of the log. Raises
+    PastAccessDenied if `access` allows none of them.
     """
+    access = access or PastAccess()
     writes = 0 if limit is None else 2 * (limit + UNCERTAIN_VERSIONS)  # not every write makes a version
     surveys: list[_Survey] = []
     ended = Catalog()  # the catalog at the end of the previous span
@@ -146,20 +169,28 @@ def document_versions(
             surveys.append(
                 survey := _Survey(span.with_known_tables(ended), set(surveys[-1].table_ids if surveys else ()))
             )
-            walk = _run_survey(survey, name, key, writes)
+            walk = _run_survey(survey, name, key, writes, access)
             on_span_end(walk, survey.table_ids)
             ended = walk.catalog
         if surveys and not surveys[-1].table_ids:
-            raise _unknown_table([survey.span for survey in surveys], name)
+            raise access.refusal(name) if access.missing else _unknown_table([survey.span for survey in surveys], name)
         if limit is not None and surveys and (first := _start_of_newest(surveys, writes)):
-            changes = _changes(surveys[-1], key, OriginReader(), {}, first)
+            changes = _visible(_changes(surveys[-1], key, OriginReader(), {}, first), access)
             newest = deque((one for one in changes if one.log_index >= first), limit + UNCERTAIN_VERSIONS)
             if len(newest) == newest.maxlen:
                 return list(newest)[UNCERTAIN_VERSIONS:]
-        return list(deque(_all_versions(surveys, key), limit))
+        return list(deque(_visible(_all_versions(surveys, key), access), limit))
 
 
-def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> LogWalk:
+def _visible(versions: Iterable[DocumentVersion], access: PastAccess) -> Iterator[DocumentVersion]:
+    """The survey has checked each table under the requested name, but a version may be from before a rename."""
+    for version in versions:
+        if access.allows(*version.identity):
+            has_origin = access.shows_origins(version.identity.uuid)
+            yield version if has_origin else replace(version, query="", origin=UNMARKED)
+
+
+def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int, access: PastAccess) -> LogWalk:
     """Fills in a survey, with at most `places` items in `writes`, and returns the finished walk."""
     span, table_ids = survey.span, survey.table_ids
 
@@ -172,10 +203,10 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int) -> Lo
         return False
 
     scan = QueryScan(span.base, span.entries(RowFilter(needs)), OriginReader(), first_index=sys.maxsize)
-    table_ids.update(_ids_named(scan.catalog, name))
+    table_ids.update(_ids_named(scan.catalog, name, access))
     for entry in scan:
         if entry.catalog_effects:
-            table_ids.update(_ids_named(scan.catalog, name))
+            table_ids.update(_ids_named(scan.catalog, name, access))
             survey.dropped.update((table.table_id, entry.log_index) for table, _, _ in entry.dropped)
             if any(one.table_id in table_ids for one in ReviveTable.among(entry.catalog_effects)):
                 survey.revived_index = entry.log_index
@@ -233,7 +264,7 @@ def _existing(survey: _Survey, key: bytes) -> dict[int, DocumentVersion]:
     visible = {one for one in survey.table_ids & catalog.tables.keys() if not _is_being_restored(catalog, one)}
     return {
         table_id: DocumentVersion(
-            image.log_index, image.time_ms, EXISTED, table_id, table_name(catalog, catalog.tables[table_id]), row
+            image.log_index, image.time_ms, EXISTED, table_id, _Identity.of(catalog, table_id), row
         )
         for table_id, row in _base_rows(survey.span, visible, key).items()
     }
@@ -247,7 +278,7 @@ def _base_rows(span: HistorySpan, table_ids: Collection[int], key: bytes) -> dic
 def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion:
     """Returns the deletion or drop implied by a document's absence from a base backup."""
     change = DELETED if last.table_id in {table.table_id for table in image.live_tables} else DROPPED
-    return DocumentVersion(image.log_index, image.time_ms, change, last.table_id, last.table, None)
+    return DocumentVersion(image.log_index, image.time_ms, change, last.table_id, last.identity, None)
 
 
 def _changes(
@@ -289,14 +320,14 @@ def _writes_in(
 ) -> dict[int, _Write]:
     """Returns an entry's final result by table. Updates `unfinished`, the rows of tables that are being restored."""
     writes = {
-        table.table_id: _Write(None, name, is_drop=True)
+        table.table_id: _Write(None, _Identity(table.database, table.uuid, name), is_drop=True)
         for table, name, _ in entry.dropped
         if table.table_id in table_ids
     }
     for table_id in [one for one in unfinished if not _is_being_restored(catalog, one)]:
         restored = unfinished.pop(table_id)
         if table_id in catalog.tables:
-            writes[table_id] = _Write(restored, table_name(catalog, catalog.tables[table_id]))
+            writes[table_id] = _Write(restored, _Identity.of(catalog, table_id))
     for part in entry.queries:
         for position, effect in enumerate(part.effects):
             if (
@@ -310,8 +341,7 @@ def _writes_in(
                     unfinished[table_id] = row
                 else:
                     is_insert = position < part.new or (table_id in writes and writes[table_id].is_insert)
-                    name = table_name(catalog, catalog.tables[table_id])
-                    writes[table_id] = _Write(row, name, by=part, is_insert=is_insert)
+                    writes[table_id] = _Write(row, _Identity.of(catalog, table_id), by=part, is_insert=is_insert)
     return writes
 
 
@@ -320,10 +350,10 @@ def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:
     return (row for _, written, row in row_changes([effect]) if written == key)
 
 
-def _ids_named(catalog: Catalog, name: TableName) -> list[int]:
+def _ids_named(catalog: Catalog, name: TableName, access: PastAccess) -> list[int]:
     database = catalog.databases.get(name.database)
     table = None if database is None else database.tables.get(name.table or "")
-    return [] if table is None else [table.table_id]
+    return [] if table is None or not access.allows(table.database, table.uuid, name) else [table.table_id]
 
 
 def _is_being_restored(catalog: Catalog, table_id: int) -> bool:

@@ -62,6 +62,7 @@ if TYPE_CHECKING:
 LOOKAHEAD_ENTRIES: Final = 4096  # entries read after the time range, to find queries that continued
 
 UNDOS: Final = "undos"  # an undo is listed by the rows that it writes; a dry run writes none
+JOB_TABLES: Final = ("backups", "backup_tasks", "branches", "restores")  # a restored table has a line of its own
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +78,7 @@ class WritesFilter:
         largest: sort by rows instead of time.
         only_drops: list only drops of tables and databases.
         folds: see `write_folding` and `write_variants`.
+        counts_jobs: count the changes to JOB_TABLES, in place of listing them.
         shapes: only the row writes of these users and texts, whatever their variants.
     """
 
@@ -96,6 +98,7 @@ class WritesFilter:
     last_index: int = sys.maxsize
     folds: bool = False
     shapes: frozenset[tuple[str, str]] = frozenset()
+    counts_jobs: bool = False
 
     @property
     def hides_rows(self) -> bool:
@@ -170,6 +173,7 @@ class WritesReport(Struct, frozen=True):
     more: int  # groups that were omitted
     unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
     unknown_origin: int | UnsetType = UNSET  # omitted row writes that may be of the requested user or address
+    jobs: dict[str, int] | UnsetType = UNSET  # the changes that were only counted, by system table
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
@@ -242,6 +246,7 @@ class WriteSearch:
         # The writer of each table's packed rows, which have no origin marks.
         self._bulk: dict[int, tuple[QueryId | None, Origin | UnknownOrigin]] = {}
         self._unknown_origin = 0
+        self._jobs: Counter[str] = Counter()
 
     def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
         """Reads the log of the spans, which are in order."""
@@ -300,7 +305,7 @@ class WriteSearch:
         rows = list(map(self._row, groups))
         for at, statement in self._variants.examples(groups) if self._variants else ():
             rows[at] = structs.replace(rows[at], variants=Variants.of(statement))
-        return WritesReport(since, rows, more, unknown, self._unknown_origin or UNSET)
+        return WritesReport(since, rows, more, unknown, self._unknown_origin or UNSET, dict(self._jobs) or UNSET)
 
     def _row(self, group: WriteGroup) -> WriteRow:
         inserted, changed, deleted = total_rows(group.tables.values())
@@ -444,6 +449,9 @@ class WriteSearch:
         if self._series is not None and part.query.entry < log_index:
             self._series.recall(part.query, origin)
         listed = [change for change in entry.changes if self._is_listed(change, origin)]
+        if writes_filter.counts_jobs:
+            self._jobs.update(change.what for change in listed if change.what in JOB_TABLES)
+            listed = [change for change in listed if change.what not in JOB_TABLES]
         is_foldable = form in FOLDABLE and all(origin.shape)
         if self._filter.shapes and not is_foldable:
             return  # the first search has listed it

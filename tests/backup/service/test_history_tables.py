@@ -129,8 +129,6 @@ def test_vault_contents(source):
     ("table", "key"),
     [
         ("vault_contents", "main"),
-        ("history", ["test", "t", "a"]),
-        ("differences", ["latest", "latest"]),
         ("activity", ["-1m", "latest"]),
     ],
 )

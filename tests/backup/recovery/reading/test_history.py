@@ -145,6 +145,7 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
         "time": "1970-01-01T00:00:04.000Z",
         "change": "changed",
         "table": "shop.orders",
+        "table_id": reported[0].identity.uuid,
         "row": {"id": 7, "v": 2},
         "gap": False,
         "query": "4.1",
