@@ -59,7 +59,7 @@ function StorageFacts({ member: { storage, health }, isAlone }: { member: Member
   const when = (time: unknown) => (time ? formatTime(msOf(time)) : 'none yet');
   return (
     <>
-      <dt>Last scrub</dt>
+      <dt>Last data check</dt>
       <dd>{when(storage.scrubbed)}</dd>
       {!isAlone && (
         <>
@@ -124,7 +124,7 @@ export function Card({
         )}
         {member.longest_stall_ms !== undefined && (
           <>
-            <dt>Longest stall</dt>
+            <dt>Longest pause</dt>
             <dd>{Math.round(member.longest_stall_ms)} ms</dd>
           </>
         )}

@@ -19,9 +19,9 @@ export function Succession() {
   const row = error ? undefined : value;
   const open = issues.value.filter(issue => ISSUES.includes(issue.type));
   return (
-    <section class="card stack succession" aria-label="Succession">
+    <section class="card stack succession" aria-label="Failover to a standby">
       <div class="row">
-        <h2>Succession</h2>
+        <h2>Failover to a standby</h2>
         {row && <Pill tone={row.state === 'current' ? 'good' : 'bad'}>{row.state}</Pill>}
       </div>
       <ErrorMessage error={error} />

@@ -41,11 +41,32 @@ function expandedAtFirst(names: string[]): string[] {
   return names.join() === 'group,reduction' ? ['reduction'] : [];
 }
 
-/** Puts the primary key first. earlier: columns that keep their order. expanded: the user's choices, by column ID. */
+/** 0 for short values, 1 for times and UUIDs, 2 for long texts, 3 for objects and arrays, and 4 if all are null. */
+function bulkOf(cells: unknown[]): number {
+  const ranks = cells
+    .filter(cell => cell !== null && cell !== undefined)
+    .map(cell => {
+      if (isRecord(cell) || Array.isArray(cell)) return 3;
+      if (formatLine(cell).length > MAX_LETTERS.field + 2) return 2; // with its quotes
+      return Number(typeof cell === 'object' || UUID.test(String(cell)));
+    });
+  return ranks.sort()[ranks.length >> 1] ?? 4; // the median, so that one odd row does not move a column
+}
+
+/**
+ * Puts the primary key first, and then short values, so that most fields are visible without scrolling.
+ * earlier: columns that keep their order. expanded: the user's choices, by column ID.
+ */
 export function columnsOf(rows: unknown[], key: string, earlier: Column[], expanded: Map<string, boolean>): Column[] {
   const sample = rows.slice(0, SAMPLED);
-  const names = new Set(earlier.map(column => column.path[0]!));
-  for (const row of sample) for (const name of isRecord(row) ? Object.keys(row) : ['value']) names.add(name);
+  const sampled = [...new Set(sample.flatMap(row => (isRecord(row) ? Object.keys(row) : ['value'])))];
+  if (!expandedAtFirst(sampled).length) {
+    const bulk = new Map(
+      sampled.slice(0, MAX_COLUMNS).map(name => [name, bulkOf(sample.map(row => cellOf(row, [name])))]),
+    );
+    sampled.sort((a, b) => (bulk.get(a) ?? 4) - (bulk.get(b) ?? 4));
+  }
+  const names = new Set([...earlier.map(column => column.path[0]!), ...sampled]);
   const defaults = expandedAtFirst([...names]);
   const keyFirst = (found: Iterable<string>): string[] =>
     [...found].sort((a, b) => Number(b === key) - Number(a === key));

@@ -9,8 +9,7 @@ import { parseEdited } from '../state/syntax_error';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
 import { usePermissions } from '../state/permissions';
-import { isAdmin } from '../state/server';
-import { fetchViewed } from '../state/session';
+import { fetchViewed, isPermissionError } from '../state/session';
 import { useUnsaved } from '../state/unsaved';
 import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
 import { SearchProgress, search } from './log_search';
@@ -70,7 +69,6 @@ export function Drawer({
     error,
     reload,
   } = useQuery(signal => fetchViewed<Row | null>(termOf(docRef), {}, signal), [docRef, viewedTime.value]);
-  const hasVersions = isAdmin.value;
   const isPast = viewedTime.value !== null;
   // The initial value triggers a reload once the feed is open, so no change is missed.
   const interruption = useFeed(
@@ -82,10 +80,7 @@ export function Drawer({
   const [limit, setLimit] = useState(FIRST_VERSIONS);
   // Opening a document does not search the vaults.
   const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
-  const past = useQuery(
-    async signal => (hasVersions ? search<DocumentHistory>('history', historyKey, signal) : null),
-    [docRef, now, limit],
-  );
+  const past = useQuery(signal => search<DocumentHistory>('history', historyKey, signal), [docRef, now, limit]);
   useEffect(() => {
     dialog.current?.showModal();
   }, []);
@@ -177,10 +172,14 @@ export function Drawer({
         </section>
         <section class="half" aria-label="Versions">
           <h3>Versions</h3>
-          {!hasVersions && <p class="muted">Only admin can view earlier versions.</p>}
-          {hasVersions && past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
+          {past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
           <SearchProgress table="history" />
-          <ErrorMessage error={past.error} />
+          {isPermissionError(past.error) ? (
+            <p class="muted">{past.error?.message}</p>
+          ) : (
+            <ErrorMessage error={past.error} />
+          )}
+          {past.value?.restricted && <p class="muted">Your permissions hide a part of this table’s past.</p>}
           <Gaps gaps={past.value?.not_in_step} />
           {past.value && (
             <Versions
@@ -279,7 +278,7 @@ export function Drawer({
           onAction={remove}
         >
           <p>
-            {hasVersions
+            {past.value
               ? 'Its earlier versions are kept, so you can restore it.'
               : 'You can undo this immediately afterwards.'}
           </p>

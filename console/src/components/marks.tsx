@@ -1,6 +1,6 @@
 // Marks on the time bar for queries that changed or deleted many rows. Each links to the query's undo page.
 //
-// Where marks would overlap, the largest is shown. The Time page lists all of them.
+// Where marks would overlap, the likeliest accident is shown. The Time page lists all of them.
 import { useRef } from 'preact/hooks';
 import { count, formatTime } from '../format';
 import type { Range } from '../state/activity';
@@ -11,6 +11,7 @@ import { useRovingFocus } from './roving_focus';
 const SPACING_PX = 10, // pixels between two marks
   CHARACTER_PX = 7.2,
   ROUTINE = 3; // runs per day from which a query counts as routine
+const RANK = { single: 0, undone: 1, routine: 2, loop: 3, routineLoop: 4 };
 
 interface Mark {
   write: WriteQuery;
@@ -25,34 +26,47 @@ const isFaded = ({ query, times = 1 }: WriteQuery): boolean =>
 
 const isLoop = ({ queries = 1 }: WriteQuery): boolean => queries > 1;
 
+/** How likely a write is to be an accident, from 0 for the likeliest. An application's ordinary traffic is a loop. */
+function rankOf(write: WriteQuery): number {
+  if (undoneQueries.value.has(write.query) && !isUndo(write.query)) return RANK.undone;
+  if (isLoop(write)) return isFaded(write) ? RANK.routineLoop : RANK.loop;
+  return isFaded(write) ? RANK.routine : RANK.single;
+}
+
 /** The candidate labels of a mark, longest first. */
 function labelsOf(write: WriteQuery): string[] {
   const done = `${count(touchedRows(write))} ${write.deleted > write.changed ? 'deleted' : 'changed'}`;
+  if (rankOf(write) === RANK.undone) return [`${done}, undone`, 'undone'];
   return [write.user ? `${done} by ${write.user}` : done, done];
 }
 
-/** Lays out the marks that fit into `width` pixels, preferring single queries to loops, and then the largest. */
+/** Lays out the marks that fit into `width` pixels, by rank and then by size. */
 export function layOut(writes: WriteQuery[], { low, high }: Range, width: number): Mark[] {
+  const candidates = writes
+    .map(write => ({ write, rank: rankOf(write), x: (width * (Date.parse(write.time) - low)) / (high - low) }))
+    .filter(({ x }) => x >= 0 && x <= width)
+    .sort((a, b) => a.rank - b.rank || touchedRows(b.write) - touchedRows(a.write));
+  const accidents = candidates.filter(({ rank }) => rank <= RANK.undone);
   const marks: Mark[] = [];
   const taken: [number, number][] = [];
   const isFree = (from: number, to: number): boolean => taken.every(([start, end]) => to < start || from > end);
-  for (const write of [...writes].sort(
-    (a, b) =>
-      Number(isLoop(a)) - Number(isLoop(b)) ||
-      Number(isLoop(a) && isFaded(a)) - Number(isLoop(b) && isFaded(b)) ||
-      touchedRows(b) - touchedRows(a),
-  )) {
-    const at = Date.parse(write.time);
-    const x = (width * (at - low)) / (high - low);
-    if (at < low || at > high || !isFree(x - SPACING_PX / 2, x + SPACING_PX / 2)) continue;
-    const taking = (label: string): [number, number, boolean] => {
-      const room = label.length * CHARACTER_PX + SPACING_PX,
-        isLeft = x + room > width;
-      return isLeft ? [x - room, x + SPACING_PX / 2, true] : [x - SPACING_PX / 2, x + room, false];
-    };
-    const labels = isFaded(write) ? [] : labelsOf(write);
-    const label = labels.find(text => taking(text)[0] > -SPACING_PX && isFree(taking(text)[0], taking(text)[1])) ?? '';
-    const [from, to, isLeft] = taking(label);
+  for (const { write, rank, x } of candidates) {
+    const bare = { label: '', isLeft: false, from: x - SPACING_PX / 2, to: x + SPACING_PX / 2 };
+    if (!isFree(bare.from, bare.to)) continue;
+    const hasLabel = rank <= RANK.undone || (rank === RANK.loop && !accidents.length);
+    const covered = ({ from, to }: typeof bare): number =>
+      accidents.filter(other => other.x >= from - SPACING_PX / 2 && other.x <= to + SPACING_PX / 2).length;
+    // Of two accidents in a row, the first has its label on the left, and the second on the right.
+    const [{ label, isLeft, from, to } = bare] = (hasLabel ? labelsOf(write) : [])
+      .flatMap(text => {
+        const room = text.length * CHARACTER_PX + SPACING_PX;
+        return [
+          { ...bare, label: text, to: x + room },
+          { ...bare, label: text, from: x - room, isLeft: true },
+        ];
+      })
+      .filter(one => one.from > -SPACING_PX && (one.isLeft || one.to <= width) && isFree(one.from, one.to))
+      .sort((a, b) => covered(a) - covered(b));
     taken.push([from, to]);
     marks.push({ write, x, label, isLeft });
   }

@@ -5,6 +5,8 @@ import { openBranch } from '../state/branch';
 import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
 import { useQuery } from '../state/query';
 import type { UndoJob, VersionRow } from '../reql/rows';
+import { isAdmin } from '../state/server';
+import { session } from '../state/session';
 import { urlOf } from '../state/writes';
 import { Dialog, ErrorMessage, Pill, notify, notifyError } from './controls';
 import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
@@ -47,7 +49,9 @@ function Item({
 }) {
   const { query, change, user } = version;
   const old = before?.row ?? null;
-  const canRevert = onRevert !== undefined && Boolean(query) && ['created', 'changed', 'deleted'].includes(change);
+  const mayUndo = isAdmin.value || user === session.value?.user;
+  const canRevert =
+    onRevert !== undefined && mayUndo && Boolean(query) && ['created', 'changed', 'deleted'].includes(change);
   const revertChange = (field: FieldChange) => (
     <button
       class="back"
@@ -113,7 +117,7 @@ export function Versions({
           <Item
             key={version.log_index}
             version={version}
-            before={versions[at + 1]}
+            before={versions.find((older, position) => position > at && older.table_id === version.table_id)}
             isNewest={at === 0}
             isChosen={isChosen}
             onChoose={() => onChoose(isChosen ? undefined : version)}

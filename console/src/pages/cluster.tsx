@@ -60,7 +60,7 @@ export default function Cluster() {
   const tolerance = value && faultTolerance(value);
   const state =
     isNotCurrent.value && !tolerance?.isBad
-      ? { text: NOT_CURRENT, more: 'Succession, below, has the next step.', isBad: true }
+      ? { text: NOT_CURRENT, more: '“Failover to a standby”, below, has the next step.', isBad: true }
       : tolerance;
   return (
     <div class="page">
@@ -87,7 +87,7 @@ export default function Cluster() {
           </Isolated>
         ))}
       </div>
-      <Isolated name="Succession">
+      <Isolated name="The failover state">
         <Succession />
       </Isolated>
       <Isolated name="The alerts">

@@ -86,6 +86,7 @@ export interface BranchRow {
   port?: number;
   pid?: number | null;
   used?: boolean;
+  login_refused?: boolean;
   log_index?: number;
   moment?: Timestamp;
   made?: Timestamp;
@@ -168,6 +169,7 @@ export interface DiffReport {
   tables: TableReport[];
   older_tables: number;
   not_in_step?: GapReport[];
+  restricted?: boolean;
 }
 
 export interface DifferingKey {
@@ -183,6 +185,7 @@ export interface DocumentHistory {
   versions: VersionRow[];
   more?: boolean;
   not_in_step?: GapReport[];
+  restricted?: boolean;
 }
 
 export interface DocumentRates {
@@ -1115,6 +1118,7 @@ export interface VersionRow {
   time: string;
   change: string;
   table: string;
+  table_id: string;
   row: unknown;
   gap: boolean;
   query: string | null;
@@ -1158,6 +1162,7 @@ export interface WritesReport {
   more: number;
   unknown?: string[];
   unknown_origin?: number;
+  jobs?: Record<string, number>;
 }
 
 export interface WrittenValue {

@@ -17,7 +17,7 @@ def test_cluster_page_shows_damage(start, browser):
     server.stop()
     server = start()
     browser.open(f"{address(server)}/#/cluster")
-    browser.until("#main", "Last scrub")
+    browser.until("#main", "Last data check")
     flip_bit(path := largest_file(server.data_dir / "rows"))
     run_cli("verify", "--storage", "-c", f"127.0.0.1:{server.port}", expect=1)
     browser.until("#main", rf"(?s)Damaged storage on .*Damage\s+rows/{path.name}: the block")

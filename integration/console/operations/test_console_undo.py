@@ -194,3 +194,24 @@ def test_admin_pages_are_hidden_from_other_users(shop, browser):
     assert "Branches" not in pages and not browser.exists(".marks")
     open_at(browser, server, "branches")
     browser.until("#main", "Only admin can use branches")
+
+
+def test_user_sees_versions_unless_history_is_denied(shop, browser):
+    server, conn, _ = shop
+    r.table_create("notes").run(conn)
+    notes = r.table("notes")
+    notes.insert({"id": 1, "address": {"city": "Bonn"}, "at": r.now(), "name": "old"}).run(conn)
+    notes.get(1).update({"name": "new"}).run(conn)
+    notes.grant("app", {"read": True}).run(conn)
+    r.db("rethinkdb").table("users").get_all("app", "admin").update({"password": "till"}).run(conn)
+    open_at(browser, server, "data/test/notes")
+    browser.fill("form input", "app")
+    browser.fill("form [type=password]", "till")
+    browser.press("Enter")
+    browser.until("#main", r"\bname\W+at\W+address")  # short values come first
+    document = "data/test/notes?doc=1"
+    open_at(browser, server, document)
+    assert "Revert this change" not in browser.until(".versions", "changed by admin")
+    notes.grant("app", {"history": False}).run(conn)
+    open_at(browser, server, document)
+    browser.until("[aria-label=Versions]", "`history` permission")
