@@ -142,6 +142,7 @@ class Lifecycle:
         yield f"Listening for client driver connections on port {server.listener.port}"
         if server.web is not None:
             yield f"Listening for administrative HTTP connections on port {server.web.port}"
+            yield f"The web console is at {server.web.url}"
         yield f'Server ready, "{server.system_tables.server_info.name}" {server.directory.identity.server_id}'
 
     def note(self, line: str) -> None:

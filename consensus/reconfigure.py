@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+
 from rewinddb.consensus import confchange
 from rewinddb.consensus.leader import advance_reads, release_early_reads
 from rewinddb.consensus.messages import NO_MEMBER, ConfChange, ConfState
@@ -17,13 +19,19 @@ def apply_conf_change(raft: RaftState, change: ConfChange) -> ConfState:
 
 def switch_to(raft: RaftState, membership: Membership, progress: dict[int, Progress]) -> ConfState:
     """Activates a configuration. A leader starts replicating to new members immediately."""
+    had_others = bool(raft.others)
     raft.tracker.membership = membership
     raft.tracker.progress = progress
     raft.others = tuple(member for member in progress if member != raft.id)
     own = progress.get(raft.id)
     raft.is_learner = own is not None and own.is_learner
     state = membership.conf_state()
-    log.info("member %x uses the configuration %s", raft.id, membership)
+    log.log(
+        logging.INFO if had_others or raft.others else logging.DEBUG,
+        "member %x uses the configuration %s",
+        raft.id,
+        membership,
+    )
     if raft.role is not Role.LEADER:
         return state
     if own is None or raft.is_learner:

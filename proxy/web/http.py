@@ -411,7 +411,16 @@ class HttpListener:
         make_factory: Any = _ConnectionLimitingFactory
         self._open = partial(TwistedPort, reactor, addresses, port, make_factory(site), tls)
         self._listening: Any = None
+        self._scheme, self._path = "http" if tls is None else "https", path
+        is_local = any(host in ("", "0.0.0.0", "::", "127.0.0.1") for host in bound)
+        self._host = "localhost" if is_local or not bound else bound[0]
         self.port = 0
+
+    @property
+    def url(self) -> str:
+        """The console's address for a browser on this machine."""
+        host = f"[{self._host}]" if ":" in self._host else self._host
+        return f"{self._scheme}://{host}:{self.port}{self._path}/"
 
     async def start(self) -> None:
         """Starts listening and sets `port`. Raises OSError."""
