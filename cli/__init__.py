@@ -6,6 +6,8 @@ members, alerts                         cluster status, membership, notification
 vault, backup, vault_listing            vaults, schedules and backups
 restore, restore_into, undo             recovery
 history, writes, at                     reading the past
+version_listing, local_times            the output of `history`; times in the user's zone
+usage_hints, table_hints                what errors suggest
 branch, branch_run, prepare_file        branches
 replicate, cutover                      migration from RethinkDB
 dump                                    RethinkDB's dump, restore, export, import and index-rebuild

@@ -17,10 +17,11 @@ from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
+from rewinddb.cli.table_hints import format_suggestion, tables_meant
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
-from rewinddb.model.errors import ToolFailed
+from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
@@ -51,7 +52,10 @@ class AdminClient:
     def __enter__(self) -> AdminClient:
         return self
 
-    def __exit__(self, *error: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Adds a suggestion to an error about an unknown table, whichever command has raised it."""
+        if isinstance(error, RewindError) and (tables := tables_meant(error, self.run)):
+            error.hint = f"{format_suggestion(tables)} {error.hint}".strip()
         self._session.close()
 
     @property

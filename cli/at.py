@@ -20,6 +20,9 @@ from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, g
 from rewinddb.cli.branch_location import local_client
 from rewinddb.cli.branch_run import renew_until, temporary_branch
 from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import DIRECTORY, RECOVERY_TARGETS, connection_options, output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
 from rewinddb.cli.vault_arguments import VaultArguments, image_option, now_ms, parse_target_in_vault, vault_options
@@ -44,7 +47,7 @@ class RecoveryTargetCommand(SectionedCommand):
 
 
 @click.command("at", cls=RecoveryTargetCommand, epilog=f"TARGET is one of: {RECOVERY_TARGETS}\n\n{EXIT_CODES}")
-@click.argument("target")
+@click.argument("target", type=TARGET)
 @vault_options
 @image_option
 @click.option(

@@ -19,6 +19,9 @@ from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import (
     DIRECTORY,
     RECOVERY_TARGETS,
@@ -130,7 +133,9 @@ def _list_server_vaults(client: AdminClient, name: str | None) -> list[Row]:
 
 
 @backups.command("export", epilog=EXIT_CODES)
-@click.option("--to", default="latest", metavar="TARGET", help=f"Recovery target: {RECOVERY_TARGETS} [latest]")
+@click.option(
+    "--to", default="latest", type=TARGET, metavar="TARGET", help=f"Recovery target: {RECOVERY_TARGETS} [latest]"
+)
 @image_option
 @archive_options
 @click.option("--temp-dir", type=DIRECTORY, help="Directory in which the rows are sorted.")

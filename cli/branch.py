@@ -15,6 +15,9 @@ from rewinddb.cli.branch_diff import format_branch_diff, read_branch_diff
 from rewinddb.cli.branch_location import all_branches, branch_host, client_for_branch
 from rewinddb.cli.branch_run import RunOptions, create_branch, run_in_branch, warn_about_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
 from rewinddb.dump.driver_client import ConnectionParams, r
@@ -32,7 +35,9 @@ def branch() -> None:
 
 
 branch_options = combine(
-    click.option("--at", metavar="TARGET", help=f"Copy a past state: {RECOVERY_TARGETS} [the current one]"),
+    click.option(
+        "--at", type=TARGET, metavar="TARGET", help=f"Copy a past state: {RECOVERY_TARGETS} [the current one]"
+    ),
     click.option("--from", "source", metavar="BRANCH", help="Copy another branch. [the server]"),
     click.option(
         "--prepare",

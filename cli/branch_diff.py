@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rewinddb.cli.admin_client import AdminClient, Row
-from rewinddb.cli.history import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
+from rewinddb.cli.version_listing import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import truncate
 

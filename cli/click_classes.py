@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import click
 
+from rewinddb.cli.usage_hints import command_hint, option_hint, usage_examples
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.user_paths import expand_home
@@ -63,7 +64,18 @@ class ExistingDataDir(PathArgument):
 
 
 class SectionedCommand(click.Command):
-    """A command whose help page groups the options into sections."""
+    """A command whose help page groups the options into sections, and whose usage errors show an example."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            known, option = [name for param in self.params for name in param.opts], error.option_name
+            near = did_you_mean(option.lstrip("-"), [name[2:] for name in known if name.startswith("--")])
+            hint = option_hint(_path(ctx), option, known) or near.replace("`", "`--", 1)
+            ctx.fail(f"No such option '{option}'. {hint}".rstrip() + usage_examples(_path(ctx)))
+        except click.UsageError as error:
+            ctx.fail(error.format_message() + usage_examples(_path(ctx)))
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         write_option_sections(self, ctx, formatter)
@@ -91,8 +103,15 @@ class SectionedGroup(click.Group):
         """Resolves a subcommand, or fails with a usage error that suggests the closest name."""
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
-            ctx.fail(f"No such command '{name}'. {did_you_mean(name, self.list_commands(ctx))}".rstrip())
+            known, path = self.list_commands(ctx), _path(ctx)
+            hint = command_hint(path, args, known) or did_you_mean(name, known)
+            ctx.fail(f"No such command '{name}'." + (f" {hint}" if hint else usage_examples(path)))
         return super().resolve_command(ctx, args)
+
+
+def _path(ctx: click.Context) -> str:
+    """The words that select a command, without the program's name."""
+    return "" if ctx.parent is None else f"{_path(ctx.parent)} {ctx.info_name}".strip()
 
 
 def write_option_sections(command: click.Command, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any, Final
 
@@ -12,27 +12,37 @@ import click
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
+from rewinddb.cli.local_times import (
+    TARGET,
+    format_zoned_time,
+)
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output, RestoreProgressBar, parse_key, string_key_hint
+from rewinddb.cli.output import (
+    EXIT_CODES,
+    EXIT_FAILED,
+    EXIT_OK,
+    Output,
+    RestoreProgressBar,
+    parse_key,
+    string_key_hint,
+    terminal_width,
+)
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
+from rewinddb.cli.version_listing import RESTRICTED, format_history
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import parse_name
-from rewinddb.model.shortening import shorten_compared, truncate
 from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
 
-MAX_ROW_CHARACTERS: Final = 200
-MAX_VALUE_CHARACTERS: Final = 60
-MAX_FIELDS: Final = 20  # listed per version
-FIELD_INDENT: Final = " " * 12
+MAX_VERSIONS: Final = 100_000
 
 
 @click.command("history", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("table", metavar="DB.TABLE")
 @click.argument("key")
 @click.option(
-    "--limit", "-n", type=click.IntRange(1, 100_000), metavar="N", help="List only the newest N, newest first."
+    "--limit", "-n", type=click.IntRange(1, MAX_VERSIONS), metavar="N", help="List only the newest N, newest first."
 )
 @vault_options
 @click.option(
@@ -40,19 +50,22 @@ FIELD_INDENT: Final = " " * 12
 )
 @client_options
 def history(table: str, key: str, limit: int | None, data_dir: Path | None, **flags: Any) -> None:
-    """List the versions of a document, with time, log index and changed fields.
+    """List the versions of a document, with time, user, query ID and changed fields.
 
-    KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings.
+    KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings. --json has the whole
+    rows, and their log indexes.
     """
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
-        name = parse_name(table)
+        name, server = parse_name(table), pop_connection_params(flags)
         if name.table is None:
-            raise BadSetting(f"{table} is not of the form DB.TABLE.")
-        server = pop_connection_params(flags)
+            with nullcontext() if vault_args.vault or data_dir else AdminClient(server):  # which suggests a table
+                raise BadSetting(f"{table} is not of the form DB.TABLE.")
+        # The changed fields of the oldest listed version follow from the one before it.
+        count = limit if limit is None or output.as_json else min(limit + 1, MAX_VERSIONS)
         opened = vault_args.open_for("latest", server)
         if opened is None and data_dir is None:
-            options = [] if limit is None else [{"limit": limit}]
+            options = [] if count is None else [{"limit": count}]
             with AdminClient(server) as client:
                 result = client.search(
                     "history", [name.database, name.table, parse_key(key), *options], quiet=output.quiet
@@ -60,8 +73,9 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
         else:
             with output.progress_bar("reading the log") as bar:
                 pipe = ReportingPipe(RestoreProgressBar(bar))
-                result = _read_history_locally(opened, data_dir, table, parse_key(key), limit, pipe)
-        output.done(_format_history(result) + ([] if result["versions"] else string_key_hint(key)), result)
+                result = _read_history_locally(opened, data_dir, table, parse_key(key), count, pipe)
+        lines = [] if output.as_json else format_history(result, limit, terminal_width())
+        output.done(lines + ([] if result["versions"] else string_key_hint(key)), result)
 
 
 def _read_history_locally(
@@ -78,64 +92,18 @@ def _read_history_locally(
     return result
 
 
-def _format_history(result: Row) -> list[str]:
-    if result["known_since_log_index"] is None:
-        return ["No history is available."]
-    lines = [f"known since {_format_position(result['known_since_log_index'], result['known_since'])}"]
-    versions = result["versions"]
-    rows = [None, *(version["row"] for version in versions), None]
-    for version, previous in zip(versions, rows[2:] if "more" in result else rows, strict=False):
-        row = "" if version["row"] is None else json.dumps(version["row"], ensure_ascii=False)
-        line = f"{version['log_index']:>10}  {version['time']}  {version['change']:<13} "
-        line += truncate(row, MAX_ROW_CHARACTERS)
-        if version["table"] != result["table"]:
-            line += f"  in {version['table']}"
-        if version["query"]:
-            line += f"  by {version['user'] or 'an unknown user'}, query {version['query']}"
-        if version["gap"]:
-            line += "  (the log before this is missing)"
-        lines.append(line)
-        if previous is not None and version["row"] is not None:
-            lines += [FIELD_INDENT + line for line in format_changed_fields(previous, version["row"])]
-    more = "; a higher --limit lists older ones" if result.get("more") else ""
-    return [*lines, plural(len(versions), "version") + more, *format_gap_lines(result)]
-
-
-def format_field_path(path: Sequence[str]) -> str:
-    return json.dumps(".".join(path), ensure_ascii=False)[1:-1]
-
-
-def format_change(old: str, new: str) -> str:
-    return " -> ".join(shorten_compared([old, new], MAX_VALUE_CHARACTERS))
-
-
-def format_changed_fields(old: Row, new: Row) -> list[str]:
-    from rewinddb.backup.recovery.queries.diff import changed_fields
-
-    def value(row: Any, path: tuple[str, ...]) -> str:
-        for name in path:
-            if name not in row:
-                return "(missing)"
-            row = row[name]
-        return json.dumps(row, ensure_ascii=False)
-
-    paths = list(changed_fields(old, new))
-    lines = [
-        f"{format_field_path(path)}: {format_change(value(old, path), value(new, path))}" for path in paths[:MAX_FIELDS]
-    ]
-    if len(paths) > MAX_FIELDS:
-        lines.append(f"and {plural(len(paths) - MAX_FIELDS, 'more field')}")
-    return lines
-
-
 def _format_position(log_index: int, time: str | None) -> str:
-    return f"log index {log_index} ({time or 'time unknown'})"
+    return f"{format_zoned_time(time)} (index:{log_index})" if time else f"index:{log_index}"
 
 
 @click.command("diff", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
-@click.option("--from", "start", required=True, metavar="TARGET", help=f"The earlier state: {RECOVERY_TARGETS}")
-@click.option("--to", "end", required=True, metavar="TARGET", help="The later state, in the same forms.")
+@click.option(
+    "--from", "start", required=True, type=TARGET, metavar="TARGET", help=f"The earlier state: {RECOVERY_TARGETS}"
+)
+@click.option(
+    "--to", "end", default="latest", type=TARGET, metavar="TARGET", help="The later state, in the same forms. [latest]"
+)
 @click.option("--keys", "max_keys", type=click.IntRange(0), default=20, help="Keys to list per table. [20]")
 @vault_options
 @client_options
@@ -187,4 +155,4 @@ def _format_diff(result: Row) -> list[str]:
         lines.append(f"changes in {older}, older than this server's log, cannot be compared: that needs a vault")
     elif not result["tables"]:
         lines.append("no difference")
-    return lines
+    return [*lines, RESTRICTED] if result.get("restricted") else lines

@@ -20,6 +20,7 @@ from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
 from rewinddb.cli.suggested_commands import complete_commands
+from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
@@ -31,6 +32,7 @@ TRANSFER_TIMEOUT_S: Final = 10.0
 POLL_INTERVAL_S: Final = 0.1
 COLUMNS: Final = ("ID", "NAME", "ADDRESS", "ROLE", "HEALTH", "LOG", "APPLIED", "LAG", "STALL", "FREE", "VERSION")
 OPTIONAL_COLUMNS: Final = ("APPLIED", "VERSION", "STALL")  # omitted in this order on a narrow terminal
+SINGLE_SERVER_COLUMNS: Final = ("ID", "NAME", "ADDRESS", "ROLE", "HEALTH", "FREE", "VERSION")
 PROCESS_COLUMNS: Final = ("PROCESS", "PID", "CONNECTIONS", "APPLIED", "MEMORY")
 
 
@@ -97,11 +99,12 @@ def status(**flags: Any) -> None:
     lines = format_members(members, terminal_width())
     if processes:
         lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
-    lines += [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
-    lines += format_storage(members)
-    lines += [f"Warning: {warning}" for warning in warnings]
+    notes = [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
+    notes += format_storage(members)
+    notes += [f"Warning: {warning}" for warning in warnings]
+    lines += wrap_prose([*notes, *problems], terminal_width())
     is_healthy = not problems and not any(issue["critical"] for issue in issues or ())
-    output.done([*lines, *problems, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
+    output.done([*lines, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
 
 
 def format_storage(members: Sequence[Row]) -> Iterator[str]:
@@ -113,7 +116,8 @@ def format_storage(members: Sequence[Row]) -> Iterator[str]:
 
     if known := [row for row in members if "storage" in row]:
         scrub, comparison = (oldest(*(row["storage"][name] for row in known)) for name in ("scrubbed", "compared"))
-        yield f"Last complete scrub: {scrub}.{f' Last comparison of the members: {comparison}.' if members[1:] else ''}"
+        compared = f" Last comparison of the members: {comparison}." if members[1:] else ""
+        yield f"Last complete check of the stored data: {scrub}.{compared}"
     for row in known:
         if (finding := row["storage"]["finding"]) and row["health"] != DAMAGED:
             yield f"{_label(row)} found damage in {finding['file']} at {oldest(finding['time'])}. It is repaired."
@@ -190,8 +194,9 @@ def _label(member: Row) -> str:
 def format_members(members: Sequence[Row], width: int | None = None) -> list[str]:
     """Formats the members as a table, without OPTIONAL_COLUMNS where it would be wider than `width`."""
     rows = [dict(zip(COLUMNS, _member_cells(member), strict=True)) for member in members]
+    relevant = SINGLE_SERVER_COLUMNS if len(members) == 1 else COLUMNS  # the others serve to compare members
     for count in range(len(OPTIONAL_COLUMNS) + 1):
-        columns = [name for name in COLUMNS if name not in OPTIONAL_COLUMNS[:count]]
+        columns = [name for name in relevant if name not in OPTIONAL_COLUMNS[:count]]
         lines = format_table(columns, ([row[name] for name in columns] for row in rows))
         if width is None or max(map(len, lines)) <= width:
             break

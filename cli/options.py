@@ -32,7 +32,7 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 PASSWORD_FILE_VARIABLE: Final = "REWINDDB_CLIENT_PASSWORD_FILE"
 DIRECTORY: Final = PathArgument(exists=True, file_okay=False, path_type=Path)
 RECOVERY_TARGETS: Final = (
-    'latest; index:N; 2026-03-01T12:00:00Z; "2026-03-01 12:00 Europe/Berlin"; -10m; before-drop:DB.TABLE; image:NAME.'
+    "latest; 10m; 05:45; yesterday; 2026-03-01T12:00:00Z; index:N; before-drop:DB.TABLE; image:NAME."
 )
 
 
@@ -49,7 +49,7 @@ def combine(*options: Decorator) -> Decorator:
 
 file_option = partial(click.option, type=PathArgument(), metavar="FILE")
 quiet_option = click.option(
-    "-q", "--quiet", cls=SectionOption, section=GENERAL, is_flag=True, help="Print errors only."
+    "-q", "--quiet", cls=SectionOption, section=GENERAL, is_flag=True, is_eager=True, help="Print errors only."
 )
 json_option = click.option(
     "--json",
@@ -57,6 +57,7 @@ json_option = click.option(
     cls=SectionOption,
     section=GENERAL,
     is_flag=True,
+    is_eager=True,
     help="Print one JSON document instead of text.",
 )
 

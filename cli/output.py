@@ -18,7 +18,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from rewinddb.cli.click_classes import fields_to_options
-from rewinddb.cli.suggested_commands import complete_commands
+from rewinddb.cli.suggested_commands import complete_commands, login_hint
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
@@ -79,6 +79,7 @@ class Output:
 
     def failed(self, message: str, document: Any, code: int = EXIT_FAILED) -> NoReturn:
         """Prints an error and, with --json, `document`, and exits."""
+        message += login_hint(message)
         click.echo(f"Error: {escape_indented(complete_commands(message.removeprefix('Error: ')))}", err=True)
         self.done([], document, code)
 
@@ -150,16 +151,6 @@ def terminal_width() -> int | None:
 def format_timestamp(iso_time: str) -> str:
     """Shortens an ISO 8601 time in UTC to `2026-03-01 12:00:00`."""
     return iso_time[:19].replace("T", " ")
-
-
-def format_exact_time(iso_time: str) -> str:
-    """Like `format_timestamp`, but with milliseconds, so that it can be the end of a period."""
-    return iso_time[:23].replace("T", " ")
-
-
-def format_end_time(start: str, end: str) -> str:
-    """Like `format_exact_time`, but without the date if the period began on the same day."""
-    return format_exact_time(end).removeprefix(f"{start[:10]} ")
 
 
 def format_rate(rows: int, seconds: float) -> str:

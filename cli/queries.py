@@ -10,7 +10,8 @@ import click
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, format_table
+from rewinddb.cli.output import EXIT_CODES, Output, format_table, terminal_width
+from rewinddb.cli.wrapping import fits_width, wrap_hanging, wrap_indented
 from rewinddb.model.formatting import plural
 
 TABLE: Final = "query_stats"
@@ -54,14 +55,22 @@ def queries(sort: str, limit: int, reset: bool, **flags: Any) -> None:
             output.done([f"Reset the statistics of {plural(count, 'shape')} of query."], {"reset": count})
         rows = sorted(client.rows(TABLE), key=lambda row: -row[SORT_FIELDS[sort]])
         shown = rows[: limit or None]
-        output.done(_format(shown, len(rows)), shown)
+        output.done(_format(shown, len(rows), terminal_width()), shown)
 
 
-def _format(rows: list[Row], count: int) -> Iterator[str]:
+def _format(rows: list[Row], count: int, width: int | None) -> Iterator[str]:
     if not rows:
         yield "No query has been recorded."
         return
-    yield from format_table(_HEADER, map(_cells, rows))
+    cells = list(map(_cells, rows))
+    lines = format_table(_HEADER, cells)
+    if width is None or fits_width(lines, width):
+        yield from lines
+    else:
+        header, *lines = format_table(_HEADER[:-1], (line[:-1] for line in cells))
+        yield from wrap_hanging(header, width)
+        for line, row in zip(lines, rows, strict=True):
+            yield from (*wrap_hanging(line, width), *wrap_indented(row["query"], width))
     if count > len(rows):
         yield f"{count - len(rows)} more; --limit 0 shows all."
     advice = dict.fromkeys(row["advice"]["query"] for row in rows if row["advice"])

@@ -21,6 +21,9 @@ from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, g
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.dump import restore as restore_archive
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import (
     RECOVERY_TARGETS,
     client_options,
@@ -57,7 +60,7 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 
 
 @click.command("restore", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.option("--to", required=True, metavar="TARGET", help=f"Recovery target: {RECOVERY_TARGETS}")
+@click.option("--to", required=True, type=TARGET, metavar="TARGET", help=f"Recovery target: {RECOVERY_TARGETS}")
 @click.option("--data-dir", type=PathArgument(path_type=Path), help="Restore into this directory, as a new cluster.")
 @vault_options
 @image_option
@@ -74,7 +77,10 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 @click.option("--replace", is_flag=True, help="Replace existing tables.")
 @click.option("--into", "into_url", metavar="URL", help="Write into this server, such as rethinkdb://admin@db1:28015.")
 @click.option(
-    "--since", metavar="TARGET", help="With --into: only writes after this, to rows that are unchanged there."
+    "--since",
+    type=TARGET,
+    metavar="TARGET",
+    help="With --into: only writes after this, to rows that are unchanged there.",
 )
 @click.option("--into-password-file", type=FILE, help="With --into: file whose first line is the password.")
 @click.option("--into-tls-ca", type=FILE, help="With --into: connect with TLS, and trust the CA in this PEM file.")

@@ -9,6 +9,7 @@ from typing import Any, NoReturn
 
 import msgspec
 
+from rewinddb.backup.stores.store import LABEL
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import EXIT_FAILED, EXIT_INCOMPLETE, EXIT_OK, Output
 from rewinddb.conf.settings import RETHINKDB_DIRECTORY, is_data_dir, resolve_data_dir
@@ -61,6 +62,9 @@ def _check_directory(path: Path) -> None:
         hint = f"Restore {path / RETHINKDB_DIRECTORY} instead."
     elif is_data_dir(path):
         hint = "It is one of RewindDB: start a server in it, and use `rewinddb dump`."
+    elif (path / LABEL).is_file():
+        command = same_server("restore", "--to", "latest", "--vault", path.absolute().as_uri())
+        hint = f"It is a vault: `{command}` restores from it."
     else:
         hint = f"If it is an export, load it with `{same_server('import', '-d', path)}`."
     raise BadSetting(f"{path} is a directory, but not a data directory of RethinkDB.", hint)

@@ -11,6 +11,9 @@ import msgspec
 
 from rewinddb.app.standby import control
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedGroup
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import output_options
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output
 from rewinddb.model.formatting import format_duration, format_time
@@ -52,7 +55,9 @@ def _format_status(found: control.StandbyStatus) -> Iterator[str]:
 
 @standby.command(epilog="Exit codes: 0 promoted, 1 refused or failed, 2 usage error.")
 @data_dir_option
-@click.option("--to", metavar="TARGET", help="Recovery target, as for `restore`. Required with a delay. [latest]")
+@click.option(
+    "--to", type=TARGET, metavar="TARGET", help="Recovery target, as for `restore`. Required with a delay. [latest]"
+)
 @click.option("--without-vault", is_flag=True, help="Serve what the standby has, even if the vault cannot be read.")
 @output_options
 def promote(data_dir: Path, to: str | None, without_vault: bool, **flags: Any) -> None:

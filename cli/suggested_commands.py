@@ -44,6 +44,20 @@ def complete_commands(message: str) -> str:
     return _SUGGESTED.sub(complete, message)
 
 
+def login_hint(message: str) -> str:
+    """Explains a refused login of `writes --user anna`, which was probably meant as `--by anna`. Otherwise ""."""
+    context = click.get_current_context(silent=True)
+    if (
+        context is None
+        or context.params.get("by", "") is not None
+        or not re.search("Wrong password|Unknown user", message)
+    ):
+        return ""
+    if context.get_parameter_source("user") != ParameterSource.COMMANDLINE:
+        return ""
+    return f"\n--user logs in as that user. To select their writes, use `--by {shlex.quote(context.params['user'])}`."
+
+
 def _as_destination(context: click.Context) -> Iterator[str]:
     """Yields the current command's server and login as the value of --into and its options."""
     given = context.params

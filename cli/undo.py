@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from io import TextIOWrapper
@@ -13,6 +14,9 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_none
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand, SectionOption
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import client_options, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, Output, parse_key, terminal_width
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
@@ -25,8 +29,10 @@ from rewinddb.operating_system.publishing import publish_file
 @click.argument("queries", nargs=-1, metavar="[QUERY]...")
 @click.option("--by", metavar="NAME", help="Instead of QUERY: all writes of this user.")
 @click.option("--address", metavar="ADDRESS", help="Only writes from this client address; without QUERY, all of them.")
-@click.option("--since", metavar="TIME", help="Only writes from this time on: -2h, or 2026-03-01T12:00:00Z.")
-@click.option("--until", metavar="TIME", help="Only writes up to this time. [now]")
+@click.option(
+    "--since", type=TARGET, metavar="TIME", help="Only writes from this time on: 2h, 05:45, or 2026-03-01T12:00:00Z."
+)
+@click.option("--until", type=TARGET, metavar="TIME", help="Only writes up to this time. [now]")
 @click.option("--table", "tables", multiple=True, metavar="DB[.TABLE]", help="Only writes to this table or database.")
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
 @click.option(
@@ -92,6 +98,12 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             raise BadSetting(
                 "Specify what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",
+            )
+        if table := next((one for one in queries if re.fullmatch(r"[^\W\d][\w-]*\.[\w-]+", one)), None):
+            raise ToolFailed(
+                f"{table} is not a query ID.",
+                f"`{same_server('writes', table)}` lists the IDs for that table. To undo all of a user's writes to it, "
+                f"give `--table {table}` with --by and --since.",
             )
         with nullcontext() if file is None else _replacing(file) as handle:
             row = client.run_job(

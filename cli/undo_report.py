@@ -13,9 +13,14 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.cli.admin_client import Row
+from rewinddb.cli.local_times import (
+    format_end_time,
+    format_exact_time,
+    format_zones,
+)
 from rewinddb.cli.options import same_server
-from rewinddb.cli.output import format_end_time, format_exact_time, format_table
-from rewinddb.cli.wrapping import wrap_indented
+from rewinddb.cli.output import format_table
+from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
 
@@ -32,6 +37,7 @@ SIDES: Final = ("before", "after", "now")  # a conflicting value before the quer
 OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
 VALUE_COLUMNS: Final = ("FIELD", "MOST OFTEN WRITTEN", "ROWS", "ANOTHER VALUE")
 MAX_SUGGESTED_VALUES: Final = 3
+DOMINANCE_FACTOR: Final = 3  # by which a value of a minority of the rows must outnumber the next one
 SKIP_REASONS: Final = {
     "inserted": "that the queries inserted. `--field` keeps the values with which a row was inserted",
     "deleted": "that the queries deleted. `--field` does not restore rows",
@@ -53,14 +59,14 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         return
     for query in queries[:MAX_LISTED_QUERIES]:
         if "source" in row:
-            period = f"from {format_exact_time(query['time'])} to {format_end_time(query['time'], query['until'])} UTC"
+            period = _format_period(query)
             yield f"{_count(query['rows'], 'write')} to {row['tables'][0]} {period}, in the cluster {row['source']}"
             continue
-        yield _format_origin(query)
+        yield from wrap_prose([_format_origin(query)], width)
         yield from wrap_indented(query["text"], width)
     if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):
         yield f"and {_count(omitted, 'more query', 'more queries')}"
-    yield from ("", _format_counts(row), *_format_omissions(row))
+    yield from wrap_prose(("", _format_counts(row), *_format_omissions(row)), width)
     for table, rows in row["left_out"].items():
         remedy = "`rewinddb undrop` restores it. Then repeat this undo."
         yield f"{_count(rows, 'row')} skipped because {table} was dropped. {remedy}"
@@ -71,16 +77,18 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield f"If it is a counter, `--delta {shlex.quote(field)}` subtracts the query's change."
     if row["fields"]:
         yield ""
-        yield from format_table(CHANGE_COLUMNS, _sample_cells(row["fields"], row["returned"], ("now", "then"), 1))
+        yield from _fitted_table(
+            width, CHANGE_COLUMNS, _sample_cells(row["fields"], row["returned"], ("now", "then"), 1)
+        )
         yield from _format_written_values(row)
     duplicates = {field: rows for field, rows in row["in_conflict"].items() if field.startswith(UNIQUE_FIELD)}
     if changed := {field: rows for field, rows in row["in_conflict"].items() if field not in duplicates}:
         yield from ("", "Conflicts (changed by later writes, and not reverted):", "")
-        yield from format_table(
-            CONFLICT_COLUMNS, _sample_cells(changed, row["conflicts"], SIDES, _max_examples(changed))
+        yield from _fitted_table(
+            width, CONFLICT_COLUMNS, _sample_cells(changed, row["conflicts"], SIDES, _max_examples(changed))
         )
         yield ""
-        yield from _conflict_hints({**row, "in_conflict": changed})
+        yield from wrap_prose(_conflict_hints({**row, "in_conflict": changed}), width)
     if row["dry_run"] and (hint := _selection_hint(row)):
         yield from [hint] if changed else ["", hint]
     if duplicates:
@@ -89,6 +97,10 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
+
+
+def _fitted_table(width: int | None, header: Sequence[str], rows: Iterator[Sequence[str]]) -> list[str]:
+    return [part for line in format_table(header, rows) for part in wrap_hanging(line, width)]
 
 
 def format_equivalent_restore(restore: Row) -> list[str]:
@@ -117,14 +129,14 @@ def _format_omissions(row: Row) -> Iterator[str]:
 
 
 def _format_written_values(row: Row) -> Iterator[str]:
-    """Lists each field's most frequent written value, and suggests `--value` where it would narrow the undo."""
+    """Lists the written value that dominates each field, and suggests `--value` where it would narrow the undo."""
     cells, hints = [], []
     totals = dict(row["fields"])
     for name in row.get("only_fields") or ():  # a part of an array has the rows of that array
         totals.setdefault(name, sum(rows for field, rows in row["fields"].items() if name.startswith(f"{field}.")))
     for field in _by_rows(totals):
         values, rows = [one for one in row.get("written_values", ()) if one["field"] == field], totals[field]
-        if not values or rows == 1:
+        if not values or not _dominates([one["rows"] for one in values], rows):
             continue
         top, texts = values[0], shorten_compared([one["value_json"] for one in values], MAX_VALUE_CHARACTERS)
         count = f"{'' if top['is_exact'] else 'at least '}{top['rows']:,} of {rows:,}"
@@ -135,6 +147,12 @@ def _format_written_values(row: Row) -> Iterator[str]:
         yield from ("", *format_table(VALUE_COLUMNS, cells), *([""] if hints else []))
     for _, flags in sorted(hints, reverse=True)[:MAX_SUGGESTED_VALUES]:
         yield f"`{flags}` selects only the writes that set this value."
+
+
+def _dominates(counts: list[int], rows: int) -> bool:
+    """Whether the most frequent value stands out: 47 of 60 does, as do 47 nulls among 5,000 distinct values."""
+    top, second = [*counts, 1][:2]
+    return top > 1 and (2 * top >= rows or top >= DOMINANCE_FACTOR * second)
 
 
 def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:
@@ -156,9 +174,15 @@ def _format_origin(query: Row) -> str:
     label = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
     if "addresses" in query:
         label += f", {query['addresses']:,} addresses"
-    start, end = format_exact_time(query["time"]), format_end_time(query["time"], query["until"])
-    period = f"at {start}" if query["queries"] == 1 and query["time"] == query["until"] else f"from {start} to {end}"
-    return f"{origin} wrote {_count(query['rows'], 'row')} {period} UTC ({label})"
+    period = _format_period(query)
+    if query["queries"] == 1 and query["time"] == query["until"]:
+        period = f"at {format_exact_time(query['time'])} {format_zones([query['time']])}"
+    return f"{origin} wrote {_count(query['rows'], 'row')} {period} ({label})"
+
+
+def _format_period(query: Row) -> str:
+    start, end = query["time"], query["until"]
+    return f"from {format_exact_time(start)} to {format_end_time(start, end)} {format_zones([start, end])}"
 
 
 def _format_counts(row: Row) -> str:

@@ -23,7 +23,7 @@ from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
 from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
 from rewinddb.cli.vault_listing import format_state
-from rewinddb.dump.driver_client import ConnectionParams
+from rewinddb.dump.driver_client import ConnectionParams, PermissionDenied
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.selection import parse_name
@@ -37,7 +37,9 @@ ARCHIVE_TIMEOUT_S: Final = 10.0
 _FILE: Final = PathArgument(exists=True, dir_okay=False, path_type=Path)
 _option = partial(click.option, cls=SectionOption, section=VAULT)
 vault_options = combine(
-    _option("--vault", metavar="NAME|URL", help="One of the server's vaults by name, or any vault by URL."),
+    _option(
+        "--vault", is_eager=True, metavar="NAME|URL", help="One of the server's vaults by name, or any vault by URL."
+    ),
     _option("--vault-key", type=_FILE, help="With a URL: the vault's key file."),
     _option("--vault-passphrase-file", type=_FILE, help="With a URL: file with the vault's passphrase."),
     _option("--vault-options", type=_FILE, help="With a URL: JSON file with storage options."),
@@ -125,7 +127,11 @@ class VaultArguments:
         if self.is_url:
             return self.open(target, image)
         with AdminClient(server) as client:
-            access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
+            try:
+                access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
+            except PermissionDenied as error:
+                error.hint = "A vault's name needs `read` on `rethinkdb.vaults`. Give its URL, or leave out --vault."
+                raise
         return OpenedVault(_open(access), access)
 
 

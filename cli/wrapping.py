@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
@@ -43,3 +44,23 @@ def wrap_hanging(line: str, width: int | None) -> list[str]:
     """Continues an escaped line on indented ones where it does not fit."""
     first = line if width is None else next(wrap(line, width))
     return [first.rstrip(), *wrap_indented(line[len(first) :], width)]
+
+
+def fill(parts: Iterable[str], width: int) -> list[str]:
+    """Joins parts with spaces into lines of at most `width` cells. A wider part has a line of its own."""
+    lines: list[str] = []
+    for part in parts:
+        if lines and fits_width([longer := f"{lines[-1]} {part}"], width):
+            lines[-1] = longer
+        else:
+            lines.append(part)
+    return lines
+
+
+def wrap_prose(lines: Iterable[str], width: int | None) -> Iterator[str]:
+    """Breaks sentences between words, but never within backquotes, so that a command can still be pasted."""
+    for line in lines:
+        if width is None or fits_width([line], width):
+            yield line
+        else:
+            yield from fill(re.findall(r"(?:`[^`]*`|[^ ])+", line), width)

@@ -10,18 +10,22 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
+from rewinddb.cli.local_times import (
+    TARGET,
+    format_end_time,
+    format_local_time,
+    format_zones,
+)
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, same_server
 from rewinddb.cli.output import (
     EXIT_CODES,
     Output,
-    format_end_time,
     format_table,
-    format_timestamp,
     parse_key,
     string_key_hint,
     terminal_width,
 )
-from rewinddb.cli.wrapping import INDENT, fits_width, wrap_hanging, wrap_indented
+from rewinddb.cli.wrapping import INDENT, fits_width, wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -30,17 +34,21 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import SCHEMA
 
 DEFAULT_LIMIT: Final = 40
-COLUMNS: Final = ("QUERY", "TIME (UTC)", "WHO", "ROWS", "WHAT")
-DROP_COLUMNS: Final = ("DROP", "TIME (UTC)", "WHO", "RESTORE WITH")
+DEFAULT_SINCE: Final = "-1h"
 EPOCH: Final = "1970-01-01T00:00:00Z"
 SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)  # the most important first
-NO_FOLDING: Final = "has no field `fold`"  # in the error of a server before version 0.6
+FOLDING_OPTIONS: Final = ("fold", "count_jobs")  # in the order of the releases that added them
 
 
 @click.command("writes", cls=SectionedCommand, epilog=EXIT_CODES)
 @click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
-@click.option("--since", default="-1h", metavar="TARGET", help=f"Start of the period: {RECOVERY_TARGETS} [-1h]")
-@click.option("--until", default="latest", metavar="TARGET", help="End of the period. [latest]")
+@click.option(
+    "--since",
+    type=TARGET,
+    metavar="TARGET",
+    help=f"Start of the period: {RECOVERY_TARGETS} [1h; with --key, all history]",
+)
+@click.option("--until", default="latest", type=TARGET, metavar="TARGET", help="End of the period. [latest]")
 @click.option("--by", metavar="NAME", help="Only queries of this user.")
 @click.option("--address", metavar="ADDRESS", help="Only queries from this client address.")
 @click.option("--key", metavar="KEY", help="Only writes to this document of the table.")
@@ -50,43 +58,63 @@ NO_FOLDING: Final = "has no field `fold`"  # in the error of a server before ver
     "--limit", type=click.IntRange(1, 1000), default=DEFAULT_LIMIT, help=f"Queries to list. [{DEFAULT_LIMIT}]"
 )
 @client_options
-def writes(names: tuple[str, ...], since: str, until: str, key: str | None, **flags: Any) -> None:
+def writes(names: tuple[str, ...], since: str | None, until: str, key: str | None, **flags: Any) -> None:
     """List recent write queries, with their ID, time, user, address, row counts and text.
 
     A query that a user repeats has one line and one ID, even if it comes from several addresses.
 
     Drops of tables, databases and indexes are listed with the command that restores them. `admin` also sees changes to
-    users, permissions, vaults and other configuration.
+    users, permissions, vaults and other configuration. Backups and other jobs share one line.
     """
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         request = {name: flags[name] for name in ("address", "each", "largest", "limit")}
         request |= {"user": flags["by"], "tables": list(names)}
         if key is not None:
-            if len(names) != 1 or parse_name(names[0]).table is None:
+            if len(names) != 1:
                 raise BadSetting("--key needs exactly one table: name it as DB.TABLE.")
+            if parse_name(names[0]).table is None:
+                raise BadSetting(f"--key needs exactly one table, and {names[0]} is not of the form DB.TABLE.")
             request["key"] = parse_key(key)
+        if since is None:
+            since = DEFAULT_SINCE if key is None else EPOCH
         is_folded = not (flags["each"] or flags["largest"] or output.as_json)
         result = (_read_folded if is_folded else _read_writes)(client, output, since, until, request)
-        hint = []
-        if not result["writes"]:
-            hint = [f"That covers {since} to {until}. To look further back, give an earlier --since."]
-            hint += [] if key is None else string_key_hint(key)
-        output.done(format_writes(result, terminal_width()) + hint, result)
+        notes = [f"Period: from {_describe_end(since)} to {_describe_end(until)}."]
+        if not result["writes"] and since != EPOCH:
+            notes.append("To look further back, give an earlier --since, such as `--since 7d`.")
+        if not result["writes"] and key is not None:
+            notes += string_key_hint(key)
+        output.done(format_writes(result, terminal_width()) + notes, result)
+
+
+def _describe_end(target: str) -> str:
+    if target.startswith("-"):
+        return f"{target[1:]} ago"
+    return {EPOCH: "the start of the history", "latest": "now"}.get(target, target)
 
 
 def _read_folded(client: AdminClient, output: Output, since: str, until: str, request: Row) -> Row:
-    try:
-        return _read_writes(client, output, since, until, {**request, "fold": True})
-    except ToolFailed as error:
-        if NO_FOLDING not in error.message:
-            raise
+    """Leaves out the options that a server of an earlier release refuses."""
+    for count in range(len(FOLDING_OPTIONS), 0, -1):
+        try:
+            return _read_writes(client, output, since, until, request | dict.fromkeys(FOLDING_OPTIONS[:count], True))
+        except ToolFailed as error:
+            if not any(f"has no field `{option}`" in error.message for option in FOLDING_OPTIONS):
+                raise
     return _read_writes(client, output, since, until, request)
 
 
 def _read_writes(client: AdminClient, output: Output, since: str, until: str, request: Row) -> Row:
     """Raises ToolFailed if the request names a table, database or user that is not known."""
-    result: Row = client.search("writes", [since, until, request], quiet=output.quiet)
+    try:
+        result: Row = client.search("writes", [since, until, request], quiet=output.quiet)
+    except ToolFailed as error:
+        if "the earlier one first" in error.message:
+            error.hint = (
+                f"The period was from {_describe_end(since)} to {_describe_end(until)}. Give an earlier --since."
+            )
+        raise
     if unknown := result.get("unknown"):
         raise ToolFailed(
             f"There is no {' and no '.join(unknown)}, and the log of that period does not mention it.",
@@ -116,15 +144,23 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
     ]
     drops.sort(key=itemgetter("drop"), reverse=True)
     rows = [
-        (str(row["drop"]), format_timestamp(row["time"]), _format_origin(row), _restore_command(row["command"]))
+        (str(row["drop"]), format_local_time(row["time"]), _format_origin(row), _restore_command(row["command"]))
         for row in drops
     ]
-    lines = format_table(DROP_COLUMNS, rows) if drops else [f"The log has no drop of {name}."]
+    lines = (
+        format_table(("DROP", _time_heading(drops), "WHO", "RESTORE WITH"), rows)
+        if drops
+        else [f"The log has no drop of {name}."]
+    )
     if result["more"]:
         lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
     if result["since"] is not None:
         lines.append(f"Drops before {result['since']} may be missing.")
     output.done(lines, {"drops": drops, "more": result["more"], "since": result["since"]})
+
+
+def _time_heading(rows: list[Row]) -> str:
+    return f"TIME ({format_zones(row['time'] for row in rows)})"
 
 
 def format_writes(result: Row, width: int | None) -> list[str]:
@@ -133,14 +169,19 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     notes = [] if result["since"] is None else [f"Writes before {result['since']} may be missing."]
     if unknown := result.get("unknown_origin"):
         notes.append(f"Not shown: {plural(unknown, 'write')} of unknown origin. Omit the user and address to see all.")
+    if jobs := result.get("jobs"):
+        counts = ", ".join(f"{count:,} in {table}" for table, count in sorted(jobs.items()))
+        notes.insert(0, f"Records of jobs: {counts}. --each lists them.")
     if not queries:
-        return ["No write is known to match." if unknown else "Nothing was written.", *notes]
+        nothing = "No row was written." if jobs else "Nothing was written."
+        return ["No write is known to match." if unknown else nothing, *wrap_prose(notes, width)]
+    columns = ("QUERY", _time_heading(queries), "WHO", "ROWS", "WHAT")
     cells = list(map(_query_cells, queries))
-    header, *rows = format_table(COLUMNS, cells)
+    header, *rows = format_table(columns, cells)
     is_wrapped = width is not None and not fits_width(rows, width)
     if is_wrapped:
-        header, *rows = format_table(COLUMNS[:-1], (line[:-1] for line in cells))
-    indent = INDENT if is_wrapped else " " * header.index(COLUMNS[1])
+        header, *rows = format_table(columns[:-1], (line[:-1] for line in cells))
+    indent = INDENT if is_wrapped else " " * header.index(columns[1])
     lines = wrap_hanging(header, width)
     for query, row, (*_, text) in zip(queries, rows, cells, strict=True):
         lines += [*wrap_hanging(row, width), *wrap_indented(text, width)] if is_wrapped else [row]
@@ -164,12 +205,12 @@ def format_writes(result: Row, width: int | None) -> list[str]:
         notes.append("An ID does not cover the variants, which name other fields. --largest and --each list them.")
     if any(not (query["user"] or query["address"] or query["text"]) and query["tables"] for query in queries):
         notes.append("A line with an unknown user is one log entry, which may be part of a query or several queries.")
-    return [*lines, *notes]
+    return [*lines, *wrap_prose(notes, width)]
 
 
 def _query_cells(query: Row) -> tuple[str, ...]:
     text = query["text"] or ", ".join(query["tables"])
-    return query["query"], format_timestamp(query["time"]), _format_origin(query), _format_counts(query), text
+    return query["query"], format_local_time(query["time"]), _format_origin(query), _format_counts(query), text
 
 
 def _format_origin(query: Row) -> str:

@@ -3,6 +3,7 @@
 import os
 import random
 import signal
+import time
 from contextlib import closing
 from pathlib import Path
 
@@ -68,6 +69,8 @@ def pytest_xdist_make_scheduler(config, log):
 
 
 def pytest_configure(config):
+    os.environ["TZ"] = "UTC"  # commands print local times
+    time.tzset()
     config.stash[FORKED_SERVERS] = forked = ForkedServers()
     config.add_cleanup(forked.close)
     for number, usual in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):

@@ -59,10 +59,13 @@ class Selection:
         """Returns the selected tables among `present`, sorted. Raises ToolFailed if a selected name is missing."""
         known = set(databases)
         for name in self.names:
+            namesakes = (f"Did you mean `{one}`?" for one in present if one.table == (name.table or name.database))
             if name.database not in known:
-                raise ToolFailed(f"Database '{name.database}' not found.", did_you_mean(name.database, known))
+                hint = did_you_mean(name.database, known) or next(namesakes, "")
+                raise ToolFailed(f"Database '{name.database}' not found.", hint)
             if name.table is not None and name not in present:
-                raise ToolFailed(f"Table not found: '{name}'.", did_you_mean(str(name), map(str, present)))
+                hint = next(namesakes, "") or did_you_mean(str(name), map(str, present))
+                raise ToolFailed(f"Table not found: '{name}'.", hint)
         return sorted(name for name in present if self.holds(name.database, name.table or ""))
 
 

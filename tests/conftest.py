@@ -20,6 +20,7 @@ import math
 import os
 import random
 import tempfile
+import time
 from collections import defaultdict
 
 import pytest
@@ -44,6 +45,8 @@ for name, options in {
 }.items():
     # The duration of an example depends on the machine's load, so it is never a failure.
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)
+os.environ["TZ"] = "UTC"  # commands print local times
+time.tzset()
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
 
 

@@ -1,4 +1,4 @@
-r"""The queries behind the shell's `\dt` and `\d`, and behind its completion of field names."""
+r"""The queries behind the shell's `\l`, `\dt` and `\d`, and behind its completion of field names."""
 
 from __future__ import annotations
 
@@ -11,12 +11,26 @@ from rethinkdb.errors import ReqlPermissionError
 
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.model.documents import Row
+from rewinddb.model.selection import SYSTEM_DATABASE
 
 SAMPLE_ROWS: Final = 100
 
 
 def field_names(table: RqlQuery) -> RqlQuery:
     return table.limit(SAMPLE_ROWS).concat_map(lambda row: row.keys()).distinct()
+
+
+def list_databases(session: QuerySession) -> list[Row]:
+    return list(r.db_list().map(lambda db: {"name": db, "tables": r.db(db).table_list().count()}).run(session))
+
+
+def other_databases_hint(session: QuerySession) -> str:
+    """Leads from an empty database to the one with the most tables. Returns "" if all are empty."""
+    used = [one for one in list_databases(session) if one["tables"] and one["name"] != SYSTEM_DATABASE]
+    if not used:
+        return ""
+    largest = max(used, key=lambda one: one["tables"])["name"]
+    return f"The database {session.db} has no tables. Try `\\use {largest}`, or list the databases with `\\l`."
 
 
 def list_tables(session: QuerySession, db: str) -> list[Row]:

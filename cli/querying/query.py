@@ -14,8 +14,12 @@ from rethinkdb.errors import ReqlAuthError
 from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.branch_location import branch_host, client_for_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
+from rewinddb.cli.local_times import (
+    TARGET,
+)
 from rewinddb.cli.options import client_options, combine, pop_connection_params, read_password
 from rewinddb.cli.output import EXIT_CODES, Output
+from rewinddb.cli.querying.error_hints import explaining_errors
 from rewinddb.cli.querying.query_output import FORMATS, print_result
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import ScriptText
@@ -28,7 +32,7 @@ from rewinddb.model.formatting import parse_duration_ms
 query_options = combine(
     click.option("--db", default="test", metavar="NAME", help="Default database. [test]"),
     click.option("--format", "form", type=click.Choice(FORMATS), help="Output format. [table; json with --json]"),
-    click.option("--at", metavar="TARGET", help="Read the state at a recovery target, such as -10m."),
+    click.option("--at", type=TARGET, metavar="TARGET", help="Read the state at a recovery target, such as -10m."),
     click.option("--branch", metavar="NAME", help="Run in this branch of the server."),
     click.option(
         "--branch-password-file",
@@ -57,8 +61,9 @@ def query(text: str, spreadsheet: bool, **flags: Any) -> None:
         with closing(_open_session(flags)) as session:
             show = partial(print_result, form=None if output.quiet else form, for_spreadsheet=spreadsheet)
             script = Script(session, show, is_shell=False)
-            with warn_of_unsent_writes(script):
-                script.run(ScriptText().take(sys.stdin.read() if text == "-" else text))
+            text = sys.stdin.read() if text == "-" else text
+            with warn_of_unsent_writes(script), explaining_errors(session, text, "--db"):
+                script.run(ScriptText().take(text))
 
 
 @click.command("shell", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -90,6 +95,7 @@ def _open_session(flags: dict[str, Any]) -> QuerySession:
         if flags["branch"] is None or not isinstance(error.__cause__, ReqlAuthError):
             raise
         hint = f"Give the password of the branch `{flags['branch']}` with --branch-password-file."
+        hint += " `branch create` printed it. A branch that is created with --keep-passwords needs none."
         if server.password_source:
             hint = f"The password came from {server.password_source}. {hint}"
         raise ToolFailed(error.message, hint) from error

@@ -18,7 +18,8 @@ from typing import Any, Final
 import click
 
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK
-from rewinddb.cli.querying.describing import describe_table, list_tables
+from rewinddb.cli.querying.describing import describe_table, list_databases, list_tables, other_databases_hint
+from rewinddb.cli.querying.error_hints import explaining_errors
 from rewinddb.cli.querying.query_output import FORMATS, print_result
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import COMMAND_FUNCTION, ScriptText, join_chains
@@ -33,6 +34,7 @@ _READ_BYTES: Final = 1 << 16
 HELP: Final = f"""\
 Type a query in the Python driver's syntax; it runs without .run(). Tab completes, and Ctrl-C cancels.
 A block runs after a blank line. Alt-Enter adds a line without running anything.
+  \\l               list the databases
   \\dt [DB]         list the tables, with their numbers of rows
   \\d TABLE         show a table's primary key, indexes and fields
   \\timing [on|off] show how long each result takes
@@ -96,7 +98,8 @@ class Shell:
             with warn_of_unsent_writes(script):
                 for part, is_last in parts:
                     first_line = text.next_line
-                    script.run(text.take(part, is_last=is_last), first_line, is_last=is_last)
+                    with explaining_errors(self._session, part, "\\use"):
+                        script.run(text.take(part, is_last=is_last), first_line, is_last=is_last)
                     self._report_time()
                     sys.stdout.flush()  # the writer of the pipe may be waiting for what the script has printed
         except RewindError as error:
@@ -118,6 +121,11 @@ class Shell:
         self._is_timing = is_on
         click.echo(f"Timing is {'on' if is_on else 'off'}.", err=True)
 
+    def _list_own_tables(self) -> None:
+        self._show(tables := list_tables(self._session, self._session.db))
+        if not tables and (hint := other_databases_hint(self._session)):
+            click.echo(escape_indented(hint), err=True)
+
     def _set_format(self, form: str) -> None:
         self._form = form
 
@@ -128,7 +136,9 @@ class Shell:
             case ["\\q"]:
                 return sys.exit
             case ["\\dt" | "\\d"]:
-                return lambda: self._show(list_tables(self._session, self._session.db))
+                return self._list_own_tables
+            case ["\\l"]:
+                return lambda: self._show(list_databases(self._session))
             case ["\\dt", db]:
                 return lambda: self._show(list_tables(self._session, db))
             case ["\\d", table]:

@@ -254,7 +254,7 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
     said, _ = command(*restore, then, "-i", "shop.notes", "--replace", "--dry-run", "--json")
     assert json.loads(said)["restored"] == ["shop.notes"]
     for wrong, why in (
-        (["2026-03-01 12:00"], "no time zone"),
+        (["2026-03-01 12:00 Europe/Atlantis"], "no time zone"),
         (["latest", "-i", "shop.nothing"], "no table shop.nothing"),
         (["index:999999"], "is not there"),
         (["before-drop:shop.ring"], "has no drop"),

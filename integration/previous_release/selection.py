@@ -46,6 +46,7 @@ EXPECTED_FAILURES = {
     "backup/test_replaced_members.py::test_new_leader_has_the_lease_the_missing_log_and_all_origins": (
         "An undo did not warn of the writes of the same shape that only the vault had."
     ),
+    "backup/test_time_travel.py::test_restore_renamed_by_key_and_in_place": "Commands refused a time without a zone.",
     "reql/test_change_stream.py::test_follower_serves_its_stream_until_it_is_cut_off_or_gets_a_snapshot": EXPIRED,
     "reql/test_change_stream.py::test_stalled_stream_retains_the_log_up_to_the_limit": EXPIRED,
     "reql/test_resumed_feeds.py::test_rows_older_than_the_log_leave_a_filter_after_a_crash": EXPIRED,

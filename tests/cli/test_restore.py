@@ -73,7 +73,7 @@ def test_dry_run_creates_nothing(tmp_path: Path, history: History) -> None:
         (["--replace"], "--data-dir restores everything"),
         (["-i", "shop"], "--data-dir restores everything"),
         (["--table-prefix", "old_"], "--data-dir restores everything"),
-        (["--to", "yesterday"], "yesterday"),
+        (["--to", "soon"], "soon"),
     ],
 )
 def test_invalid_options_are_rejected(tmp_path: Path, arguments: list[str], why: str) -> None:

@@ -104,3 +104,10 @@ def test_preview_shows_changes_before_conflicts_and_where_long_values_differ(pre
     assert re.search(r"total +150 +a.b 0 +0 +7\nrare +1 +a.b 149 .*wrong.*old.*\n\nConflicts", text), text
     assert len(re.findall("old.*wrong.*newer", text)) == 3, text
     assert "--ignore note" in text
+
+
+@pytest.mark.parametrize(("counts", "is_shown"), [((2, 2), False), ((47, 1), True), ((200, 141), True)])
+def test_written_value_is_shown_only_if_it_dominates(counts, is_shown):
+    common = {"field": "price", "is_exact": True, "is_whole": True}
+    values = [{**common, "value_json": str(at), "rows": rows} for at, rows in enumerate(counts)]
+    assert any("MOST OFTEN" in line for line in output(fields={"price": 341}, written_values=values)) == is_shown

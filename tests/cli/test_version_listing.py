@@ -1,0 +1,41 @@
+"""The text output of `rewinddb history`."""
+
+import pytest
+
+from rewinddb.cli.version_listing import format_changed_fields, format_history
+from rewinddb.cli.wrapping import fits_width
+
+VERSION = {"time": "2026-03-01T12:00:00.4Z", "change": "changed", "table": "d.t", "user": "ann", "query": "7"}
+
+
+def listing(*versions, width=None):
+    versions = [{**VERSION, "gap": False, **one} for one in versions]
+    result = {"table": "d.t", "known_since_log_index": 0, "known_since": None, "versions": versions}
+    return format_history(result, None, width)
+
+
+def test_each_version_has_a_line_with_its_changed_fields():
+    assert listing(
+        {"row": {"a": {"b": 1, "c": 2}, "x": 0}, "change": "stood", "user": "", "query": None},
+        {"row": {"n": 1}, "change": "created", "table": "d.new", "table_id": "another"},
+        {"row": {"a": {"b": 5, "c": 2}, "y": None}},
+        {"row": None, "change": "deleted", "gap": True},
+    ) == [
+        "TIME (UTC)           USER  QUERY  CHANGE",
+        '2026-03-01 12:00:00  -     -      existed {"x": 0, "a": {"b": 1, "c": 2}}',
+        '2026-03-01 12:00:00  ann   7      created {"n": 1}, in d.new',
+        "2026-03-01 12:00:00  ann   7      a.b: 1 -> 5, x: 0 -> (missing), y: (missing) -> null",
+        "2026-03-01 12:00:00  ann   7      deleted, the log before this is missing",
+        "4 versions",
+    ]
+
+
+def test_time_is_one_value():
+    old, new = ({"at": {"$reql_type$": "TIME", "epoch_time": at, "timezone": "+00:00"}} for at in (0, 61))
+    assert format_changed_fields(old, new) == ["at: 1970-01-01T00:00:00.000Z -> 00:01:01.000Z"]
+
+
+@pytest.mark.parametrize("width", [50, 100])
+def test_long_changes_fit_the_terminal(width):
+    lines = listing(*({"row": {f"f{n}": letter * 90 for n in range(5)}} for letter in "a茶"), width=width)
+    assert fits_width(lines, width) and sum("->" in line for line in lines) == 5
