@@ -8,6 +8,12 @@ can no longer run.
 
 Awaiting each write would cost a round trip, so writes are sent in a *chain*: each may follow its predecessor to the
 same server at once. That server runs them one by one, and after it has refused one, refuses the rest of the chain.
+Otherwise a refusal that passes, as during an abandoned leadership transfer, would reorder them:
+
+    sent          without a chain                  in a chain
+    1  delete     refused                          refused
+    2  insert     runs                             refused, because 1 was
+    retries       1 runs, and deletes the row      1 runs, then 2
 """
 
 from __future__ import annotations
@@ -97,6 +103,8 @@ class Place:
         """Waits for this write's turn. Returns the chain that it must join, or None if it may run anywhere."""
         while (previous := self._previous) is not None:
             is_stalled = self._queue.clock_s > self._queue.progress_s  # then one write retries, and not all of them
+            # The predecessor is on its way to a server, so the link's order suffices. In all other cases it may still
+            # be retried, and go anywhere.
             if previous.chain is not None and not previous.chain.is_broken and not is_stalled:
                 return previous.chain
             self._fibers.wait_for(partial(setattr, self, "_wake"))
@@ -131,6 +139,8 @@ class Place:
     def leave(self) -> None:
         """Gives up the place, if it still has it, and lets the next write proceed."""
         following = self._unlink() if self._is_queued else None
+        # In the queue [noreply A, awaited B, noreply C], B keeps its place only so that C stays behind A. When A
+        # leaves, C must not wait for B's response, since B may be a long update.
         while following is not None and not following.is_blocking and following.chain and not following._previous:
             following = following._unlink()  # it has started, and nothing is left that it must follow
         if following is not None:

@@ -47,11 +47,13 @@ from rewinddb.proxy.forward_protocol import (
     decode_error,
 )
 from rewinddb.proxy.query_analysis import (
-    CHANGES_MARKER,
+    accepts_outdated,
     is_emergency_repair,
     may_write,
+    opens_feed,
     rewrite_for_any_member,
     root_has_trait,
+    view_of,
 )
 from rewinddb.proxy.served_queries import ServedQueries
 from rewinddb.reql.context.noreply_order import connection_of
@@ -88,6 +90,7 @@ class Forwarder:
         pool: Runs the queries forwarded by other members.
         catalog: The applied catalog. A forwarded query runs only while its login is valid there.
         raft_term: Returns the current term. A chain of writes is valid in one term only.
+        shared_order: The `order` of `local`, if that is the server's forwarder and this one serves a reader.
     """
 
     def __init__(
@@ -103,12 +106,12 @@ class Forwarder:
         seconds: MonotonicClock = monotonic_seconds,
         feed_order: FeedOrder | None = None,
         raft_term: Callable[[], int] = lambda: 0,
+        shared_order: ConnectionOrder | None = None,
     ) -> None:
         self._feed_order = feed_order
         self._raft_term = raft_term
-        schedule = ConnectionScheduler(pool.timers, pool.seconds).enqueue
-        self._order: ConnectionOrder = local._order if isinstance(local, Forwarder) else ConnectionOrder(schedule)
-        self._queues = self._order.queues
+        self.order = shared_order or ConnectionOrder(ConnectionScheduler(pool.timers, pool.seconds).enqueue)
+        self._queues = self.order.queues
         self._backlogs: dict[int, deque[_ForwardedQuery]] = {}  # the queries that wait for a congested link
         self._local = local
         self.try_inline = local.try_inline
@@ -127,8 +130,8 @@ class Forwarder:
             channel,
             pool,
             catalog,
-            self._order,
-            is_relay=isinstance(local, Forwarder),
+            self.order,
+            is_relay=shared_order is not None,
             seconds=seconds,
             feed_order=feed_order,
             raft_term=raft_term,
@@ -138,12 +141,14 @@ class Forwarder:
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         """Runs a query here or on the leader; raises ReqlError."""
-        if (context.noreply or self._queues) and (place := self._order.enter(context)) is not None:
+        if (context.noreply or self._queues) and (place := self.order.enter(context)) is not None:
             try:
                 if place.classify(body):
                     return self._start_in_order(body, context, place)
             finally:
                 place.leave()
+            # A read takes no place. But in `insert(row, noreply)`, `get(row)`, a follower would answer the get while
+            # the insert is still on its way to the leader.
             if connection_of(context) in self._queues and self._takes_path_of_writes(body):
                 return self._start_on_leader(body, context)
         try:
@@ -154,7 +159,7 @@ class Forwarder:
 
     def _takes_path_of_writes(self, body: bytes) -> bool:
         """Whether a read goes to the leader behind its connection's `noreply` writes, instead of overtaking them."""
-        return not any(marker in body for marker in (CHANGES_MARKER, b'"outdated"', b'"view"'))
+        return not (opens_feed(body) or accepts_outdated(body, self._pool.maybe_yield) or view_of(body) is not None)
 
     def _start_in_order(self, body: bytes, context: QueryContext, place: Place) -> Response | DeferredResponse:
         while (chain := place.wait()) is not None:

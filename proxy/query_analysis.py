@@ -10,6 +10,8 @@ from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import Any, Final
 
+import msgspec
+
 from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.permissions import SYSTEM_DB
@@ -36,6 +38,7 @@ _MAY_BE_EXEMPT: Final = re.compile(  # matches every query with a term that is e
     rb'\[\s*(?:"%b"|(?:%b)\b)'
     % (SYSTEM_DB.encode(), b"|".join(b"%d" % id for id in Term if has_trait(id, MAY_WAIT_FOREVER)))
 )
+_queries: Final = msgspec.json.Decoder(tuple[int, msgspec.Raw, dict[str, msgspec.Raw]])
 
 OUTDATED: Final = "outdated"
 TERMS_PER_YIELD: Final = 2000
@@ -68,6 +71,25 @@ def ordering_of(body: bytes, maybe_yield: Callable[[], object]) -> Ordering:
 def may_write(body: bytes) -> bool:
     """Whether a query has a term that writes, changes something, or makes a request."""
     return any(has_trait(term[0], _MAY_WRITE) for term in iter_terms(parse_query(body)[1]))
+
+
+def opens_feed(body: bytes) -> bool:
+    """Whether a query calls `changes`. The marker alone cannot tell, because the array `[152, 1]` has it too."""
+    return CHANGES_MARKER in body and any(term[0] == Term.CHANGES for term in iter_terms(parse_query(body)[1]))
+
+
+def view_of(body: bytes) -> str | None:
+    """Returns the option `view` if it is a string. The evaluator reports a malformed query."""
+    try:
+        return msgspec.json.decode(_queries.decode(body)[2]["view"], type=str)
+    except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
+        return None
+
+
+def as_outdated(body: bytes) -> bytes:
+    """Sets the read mode "outdated" in a query that has options."""
+    kind, root, options = _queries.decode(body)
+    return msgspec.json.encode((kind, root, {**options, "read_mode": OUTDATED}))
 
 
 def root_has_trait(body: bytes, traits: int) -> bool:

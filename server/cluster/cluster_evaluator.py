@@ -16,7 +16,7 @@ from rewinddb.consensus.messages import UNLIMITED
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
 from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
-from rewinddb.proxy.query_analysis import CHANGES_MARKER, accepts_outdated, rewrite_for_any_member, root_has_trait
+from rewinddb.proxy.query_analysis import accepts_outdated, opens_feed, rewrite_for_any_member, root_has_trait
 from rewinddb.reql.context.noreply_order import Connection, connection_of
 from rewinddb.reql.context.responses import DeferredResponse, DoneCallback, Evaluator, QueryContext, Response
 from rewinddb.reql.syntax.traits import WRITES_ROWS
@@ -84,7 +84,7 @@ class ClusterEvaluator:
                 ) from None
             while self._admission.is_held and self._leads.can_serve:  # a hold may outlast the wait for a leader
                 self._fibers.sleep(RETRY_INTERVAL_S)
-            if CHANGES_MARKER not in body:
+            if not opens_feed(body):
                 raise
         finally:
             self._writers.discard(fiber)  # the fiber may go on to wait for a changefeed
@@ -99,7 +99,14 @@ class ClusterEvaluator:
         return self._leads.can_serve and self._core.has_lease and (context.noreply or not self._catalog_lock.is_locked)
 
     def _wait_for_quorum(self, body: bytes, context: QueryContext) -> bool:
-        """Returns whether this member is confirmed as the leader. No query overtakes a write that is waiting here."""
+        """Returns whether this member is confirmed as the leader. No query overtakes a write that is waiting here.
+
+        `ConnectionOrder` covers only the writes after a `noreply` write. Without this wait, a client that sends two
+        ordinary writes without awaiting the first could see them swapped:
+
+            update({n: 1})    arrives without a lease ─── waits for the quorum ─────────────► runs second
+            update({n: 2})                      arrives when the lease is back ─► runs first
+        """
         connection, fiber = connection_of(context), self._fibers.current
         if not (context.noreply or connection in self._waiting or root_has_trait(body, WRITES_ROWS)):
             return self._is_confirmed(context)

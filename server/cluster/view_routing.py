@@ -9,20 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-import msgspec
-
 from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.forward_protocol import LinkLost
-from rewinddb.proxy.query_analysis import accepts_outdated
+from rewinddb.proxy.query_analysis import accepts_outdated, as_outdated, view_of
 from rewinddb.reql.context.responses import DeferredResponse, Evaluator, QueryContext, Response
 from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.data.views import VIEWS, Views
 
 LINK_FEATURE: Final = "views on followers"
-
-_queries: Final = msgspec.json.Decoder(tuple[int, msgspec.Raw, dict[str, msgspec.Raw]])
 
 
 class ViewRouter:
@@ -55,7 +51,8 @@ class ViewRouter:
         self._has_feature = has_feature
 
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
-        if b'"view"' in body and (view_id := _view_of(body)) is not None:
+        # Only the option decides. The search spares nearly all other queries the decoding of their options.
+        if b'"view"' in body and (view_id := view_of(body)) is not None:
             runs_here = self._node.is_leader or accepts_outdated(body, context.fibers.maybe_yield)
             if runs_here != (view_id in self._views):
                 return self._start_on_owner(view_id, body, context)
@@ -76,21 +73,8 @@ class ViewRouter:
             return self._start_unchecked(body, context)
         member = tables.member_id(found.owner)
         if not found.owner.is_leader and not self._has_feature(member, LINK_FEATURE):
-            body = _as_outdated(body)
+            body = as_outdated(body)
         try:
             return self._forwarder().forward(member, body, context)
         except LinkLost:
             raise NotLeader("lost the connection to the view's server") from None  # a read can be retried
-
-
-def _view_of(body: bytes) -> str | None:
-    """Returns the option `view` if it is a string. The evaluator reports a malformed query."""
-    try:
-        return msgspec.json.decode(_queries.decode(body)[2]["view"], type=str)
-    except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
-        return None
-
-
-def _as_outdated(body: bytes) -> bytes:
-    kind, root, options = _queries.decode(body)
-    return msgspec.json.encode((kind, root, {**options, "read_mode": "outdated"}))

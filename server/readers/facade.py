@@ -15,6 +15,7 @@ from twisted.internet.defer import Deferred, succeed
 
 from rewinddb.consensus.ports import StateMachine, Transport
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.listener import DriverListener
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.query_stats import QueryStats
@@ -81,7 +82,7 @@ class Readers:
         self,
         context: ServerContext,
         *,
-        evaluator: Evaluator,
+        evaluator: Forwarder,
         rocks: RocksSettings,
         retention: LogRetention,
         listener: Callable[[], DriverListener],

@@ -12,7 +12,6 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.reql.context.env import World
-from rewinddb.reql.context.responses import Evaluator
 from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import SERVER
 from rewinddb.server.readers.reader_handle import ForwarderFactory
@@ -55,8 +54,15 @@ class SharedScans:
         )
 
 
-def forwarder_factory(evaluator: Evaluator, fibers: FiberPool, catalog: Catalog) -> ForwarderFactory:
+def forwarder_factory(evaluator: Forwarder, fibers: FiberPool, catalog: Catalog) -> ForwarderFactory:
     """Returns a factory of the objects that run queries forwarded by a reader."""
     return lambda channel: Forwarder(
-        evaluator, channel, own_id=SERVER, leader=lambda: None, silent_ms=lambda: 0, pool=fibers, catalog=catalog
+        evaluator,
+        channel,
+        own_id=SERVER,
+        leader=lambda: None,
+        silent_ms=lambda: 0,
+        pool=fibers,
+        catalog=catalog,
+        shared_order=evaluator.order,
     )

@@ -669,6 +669,19 @@ def test_large_noreply_queries_slow_their_client(world, frame):
     assert (len(w.evaluator.waiting), wire.is_reading) == (3, True)
 
 
+def test_query_that_a_hold_releases_after_the_close_does_not_run(world, frame):
+    w = world()
+    connection, wire = w.connect()
+    connection.session.set_held(True)
+    connection.data_received(frame(1, [1, [WAIT, []]]))
+    connection.close_when_idle()
+    assert wire.is_closed
+    connection.session.set_held(False)
+    connection._resume()
+    w.reactor.advance(0)
+    assert w.evaluator.waiting == []
+
+
 def test_drain_times_out(world, frame):
     w = world()
     connection, wire = w.connect()

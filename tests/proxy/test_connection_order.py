@@ -8,6 +8,7 @@ import random
 from collections import defaultdict, deque
 from types import SimpleNamespace
 
+import msgspec
 import orjson
 import pytest
 from rethinkdb import r
@@ -18,7 +19,8 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlQueryLogicError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADER_WAIT_S, Forwarder
-from rewinddb.proxy.query_analysis import Ordering, ordering_of
+from rewinddb.proxy.forward_protocol import NOREPLY, START
+from rewinddb.proxy.query_analysis import Ordering, may_write, ordering_of
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.context.responses import ATOM, DeferredResponse, QueryContext, Response
 
@@ -56,17 +58,18 @@ class Process:
             silent_ms=int,
             pool=world.pool,
             catalog=Catalog(),
+            shared_order=local and local.order,
         )
 
     def try_inline(self, body, context):
-        if self.world.leader != self.me or body == encode(T) or self.world.rng.random() < 0.5:
+        if self.world.leader != self.me or not may_write(body) or self.world.rng.random() < 0.5:
             return None
         self.world.apply(body)
         return b"1"
 
     def start(self, body, context):
         world, term = self.world, self.world.term
-        if body == encode(T):
+        if not may_write(body):
             return Response(ATOM, [b"%d" % self.me])
         if world.happens("slow query"):
             world.pool.sleep(world.rng.random() / 20)
@@ -102,8 +105,8 @@ class Client(QueryEntryPoint):
         super().__init__(self.forwarder, world.pool)
         self.context = QueryContext("jane", ("client", name), name, world.pool, accepts_deferred=True)
 
-    def send(self, query=None, *, noreply=True):
-        body = encode(T.insert({"client": self.name, "n": len(self.writes)}) if query is None else query)
+    def send(self, query=None, *, noreply=True, **options):
+        body = encode(T.insert({"client": self.name, "n": len(self.writes)}) if query is None else query, **options)
         context = self.context.without_reply() if noreply else self.context
         self.writes.append(write := SimpleNamespace(body=body, context=context, fiber=None, outcome=None))
         if self.start(0, body, context) is not None:
@@ -214,6 +217,35 @@ def test_writes_are_sent_without_awaiting_each_other_and_a_read_follows_them():
     reads = [one.send(T, noreply=False) for one in (client, other)]
     world.heal()
     assert [read.outcome.items for read in reads] == [[b"2"], [b"1"]]
+
+
+@pytest.mark.parametrize(
+    ("read", "options", "member"),
+    [
+        (T.get("view"), {}, 2),
+        (T.filter({"view": "outdated"}), {}, 2),
+        (T.get([152, 1]), {}, 2),  # 152 is the number of the term `changes`
+        (T, {"view": "v"}, 1),
+        (T, {"read_mode": "outdated"}, 1),
+        (T.changes(), {}, 1),
+    ],
+)
+def test_route_of_a_read_after_a_write_depends_on_its_terms_and_not_on_its_data(read, options, member):
+    world = World()
+    world.clients[0].send()
+    sent = world.clients[0].send(read, noreply=False, **options)
+    world.heal()
+    assert sent.outcome.items == [b"%d" % member]
+
+
+def test_leader_orders_the_writes_of_a_member_without_chains():
+    world = World()
+    world.happens = lambda fault: fault == "slow query"
+    for n in range(10):
+        start = (START, n + 1, "jane", "client", 0, NOREPLY, encode(T.insert({"client": 0, "n": n})))
+        world.processes[2].forwarder.on_message(OLDER, msgspec.msgpack.encode(start))
+    world.clock.pump([0.05] * 20)
+    assert world.applied[0] == list(range(10))
 
 
 def test_congested_link_fails_no_write_however_long_it_takes():
