@@ -67,8 +67,11 @@ from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 from rewinddb.server.host.tls import certificate_issues
 from rewinddb.server.host.work_threads import in_daemon_thread
+from rewinddb.server.integrity.condition import StorageCondition
+from rewinddb.server.integrity.service import suspect_rows
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
+from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.monitoring.issues import IssueRegistry
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
@@ -107,6 +110,7 @@ class Assembly:
         self.memory_plan = MemoryPlan(settings)
         self.timers = LoopTimers(loop)
         self.fibers = FiberPool(self.timers)
+        self._launcher = WorkerLauncher(loop, monotonic_seconds)
         self._open_storage()
         self._create_log_services()
         self.node: Node = self._create_node()
@@ -159,6 +163,14 @@ class Assembly:
     def _create_log_services(self) -> None:
         """Creates what the Raft node needs: links, snapshots, and the limits on the log's size."""
         settings, machine = self.settings, self.machine
+        self._condition = StorageCondition(
+            self.directory,
+            machine,
+            self.storage.files.record,
+            launcher=self._launcher,
+            sleeper=Sleeper(self.timers),
+            scrub_bytes_per_s=settings.storage.scrub_bytes_per_second,
+        )
         self.cluster_service: ClusterService = ClusterService(
             settings=settings,
             rocks=self.storage.rocks,
@@ -167,9 +179,8 @@ class Assembly:
             store=self.store,
             reactor=self.reactor,
             timers=self.timers,
-            snapshot_checks=lambda: self.features.integrity,
-            on_snapshot_rejected=lambda reason: self.features.integrity.snapshot_rejected(reason),
-            storage_status=lambda: None if self.inherited.is_branch else self.features.integrity.status(),
+            snapshot_checks=self._condition,
+            storage_status=(lambda: None) if self.inherited.is_branch else self._condition.status,
             on_switch=self._state_replaced,
             now_ms=self.log_time.now_ms,
             on_fatal=self._on_fatal,
@@ -185,9 +196,7 @@ class Assembly:
             required_bytes=self.cluster_service.snapshots.required_bytes,
             soon=self._loop.call_soon,
         )
-        self.log_retention = retention = LogRetention(
-            self.store, settings.log.retain_bytes, self.space.log_limit, lambda: self.features.integrity.required_from()
-        )
+        self.log_retention = retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
         retention.needs.append(self.cluster_service.snapshots.keep_from)
         for slowest in (lambda: self.node.slowest_match, lambda: self.feeds.streams.slowest(retention.discard_before)):
             retention.needs.append(CatchUpRetention(retention, settings.log.catch_up_bytes, slowest).first_index)
@@ -200,7 +209,7 @@ class Assembly:
         settings, cluster, readers = self.settings, self.cluster_service, self.readers
         config, tick_s = raft_config(settings, self.directory.identity.member_id)
         machine = PrefetchingMachine(self.space.machine, self.storage.disk, self.store, lambda: self.node.can_serve)
-        on_damage = None if self.inherited.is_branch else lambda error: self.features.integrity.applying_failed(error)
+        on_damage = None if self.inherited.is_branch else suspect_rows
         node = Node(
             replace(config, first_payload=self.storage.begin_stretch),
             self.store,
@@ -343,7 +352,7 @@ class Assembly:
                 changed=self.feeds.poll,
                 lock=self.replica.catalog_lock,
             ),
-            launcher=WorkerLauncher(self._loop, monotonic_seconds),
+            launcher=self._launcher,
             propose=self.propose,
         )
 
@@ -374,6 +383,7 @@ class Assembly:
             context,
             self.storage,
             cluster=self.cluster_service,
+            condition=self._condition,
             readers=self.readers,
             views=self.queries.views,
             retention=self.log_retention,

@@ -40,6 +40,7 @@ from rewinddb.server.data.expiry import RowExpiry
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.data.views import Views
 from rewinddb.server.integrity.comparison import COMPARISONS
+from rewinddb.server.integrity.condition import StorageCondition
 from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
 from rewinddb.server.readers.facade import NoReaders, Readers
 
@@ -53,6 +54,7 @@ class Features:
         storage: Storage,
         *,
         cluster: ClusterService,
+        condition: StorageCondition,
         readers: Readers | NoReaders,
         views: Views,
         retention: LogRetention,
@@ -101,9 +103,7 @@ class Features:
             obstacles=[_purge_obstacle, _migration_obstacle],
             needs_space=lambda: context.cluster.is_out_of_space() or cluster.snapshots.missing_bytes() > 0,
         )
-        self.integrity = IntegrityService(
-            context, cluster, storage.files.record, self._integrity_ports(storage, on_fatal)
-        )
+        self.integrity = IntegrityService(context, cluster, condition, self._integrity_ports(storage, on_fatal))
         self._expiry = RowExpiry(
             context.replica,
             context.fibers,
@@ -112,6 +112,7 @@ class Features:
             settings.limits.expiry_rows_per_second,
         )
 
+        retention.requirements.append(self.integrity.required_from)
         retention.needs += [
             self.integrity.keep_from,
             self.backups.keep_from,

@@ -54,7 +54,7 @@ from rewinddb.server.cluster.network import LoopNetwork
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
 from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
-from rewinddb.server.cluster.snapshot_files import FORMAT
+from rewinddb.server.cluster.snapshot_files import FORMAT, suggests_damage
 from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
@@ -62,6 +62,7 @@ from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.system_tables import ServerInfo, SystemTable
+from rewinddb.storage.damage import SUSPICIONS, named_file
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -172,8 +173,7 @@ class ClusterService:
         store: LogStore,
         reactor: Any,
         timers: LoopTimers,
-        snapshot_checks: Callable[[], SnapshotChecks],
-        on_snapshot_rejected: Callable[[str], None],
+        snapshot_checks: SnapshotChecks,
         storage_status: Callable[[], StorageStatus | None],
         on_switch: Callable[[], None],
         now_ms: Callable[[], int],
@@ -219,7 +219,7 @@ class ClusterService:
             on_incoming_lost=lambda member: self._forwarder.lost(member),
             on_other_cluster=self._data_loss_guard.on_foreign_member,
             on_dismissed=self._on_removed_by_peer,
-            on_snapshot_rejected=on_snapshot_rejected,
+            on_snapshot_rejected=self._on_snapshot_rejected,
             soon=timers.loop.call_soon,
         )
         self.port = 0
@@ -429,6 +429,11 @@ class ClusterService:
                 update_discovery_state(self._directory, residence=current_residence(self._settings, self._directory))
             except OSError as error:  # a server must start on a full disk
                 log.warning("could not update peers.json; --as-new-cluster may take this member for a copy: %s", error)
+
+    def _on_snapshot_rejected(self, reason: str) -> None:
+        if suggests_damage(reason):
+            self.snapshots.release()
+            SUSPICIONS.report(named_file(reason))
 
     def _on_removed_by_peer(self, reason: str) -> None:
         """Shuts down because an authenticated member reported that this one was removed."""

@@ -81,7 +81,7 @@ def in_low_priority_thread(reactor: Reactor) -> InThread[Any]:
 
 
 class SnapshotChecks(Protocol):
-    """The required parts of `server.integrity.service.IntegrityService`."""
+    """The required parts of `server.integrity.condition.StorageCondition`."""
 
     def check_snapshot(self, rows: Path, log_index: int) -> Deferred[None]:
         """Reads all rows of a received snapshot, and fails if they are damaged."""
@@ -107,7 +107,6 @@ class SnapshotManager:
         conf: returns the applied Raft configuration. Call `conf_changed` when it changes.
         open_engine: opens a storage directory.
         switch: activates an engine and returns the previous one.
-        checks: returns the checks, which are created after this object.
         needs_hashes: returns whether a member runs an earlier version, for which all files must be hashed in advance.
 
     Attributes:
@@ -124,7 +123,7 @@ class SnapshotManager:
         conf: Callable[[], ConfState],
         open_engine: Callable[[Path], Engine],
         switch: Callable[[Engine], Engine],
-        checks: Callable[[], SnapshotChecks],
+        checks: SnapshotChecks,
         reactor: Reactor,
         needs_hashes: Callable[[], bool] = lambda: False,
         in_thread: InThread[Any] | None = None,
@@ -360,7 +359,7 @@ class SnapshotManager:
             done(_as_exception(failure))
 
         received = self._in_thread(lambda: incoming.seal(verified))
-        received.addCallback(lambda _: self._checks().check_snapshot(verified, incoming.snapshot.index))
+        received.addCallback(lambda _: self._checks.check_snapshot(verified, incoming.snapshot.index))
         received.addCallbacks(sealed, failed)
 
     def await_check(self, ship: bytes, done: Done) -> None:
@@ -408,7 +407,7 @@ class SnapshotManager:
                 done(error)
                 return
             log.info("installed a snapshot at log index %d", snapshot.index)
-            if not self._checks().take_replaced(old, before):
+            if not self._checks.take_replaced(old, before):
                 self._in_joined_thread(lambda: _close_and_remove(old, before))
             self._discard_up_to(snapshot.index)
             self._discard_interrupted()

@@ -16,21 +16,15 @@ MAX_STANDSTILL_S: Final = 60.0  # after which a member that was catching up coun
 class LogRetention:
     """Retains the newest WAL segments up to `retain_bytes`, and whatever `needs` requests.
 
-    It retains no more than `limit()` bytes, because new log needs disk space too, except from the entry `required()`.
+    It retains no more than `limit()` bytes, because new log needs disk space too, except for its `requirements`.
     """
 
-    def __init__(
-        self,
-        store: LogStore,
-        retain_bytes: int,
-        limit: Callable[[], int] = lambda: sys.maxsize,
-        required: Callable[[], int | None] = lambda: None,
-    ) -> None:
+    def __init__(self, store: LogStore, retain_bytes: int, limit: Callable[[], int] = lambda: sys.maxsize) -> None:
         self._store = store
         self._limit = limit
         self._retain_bytes = retain_bytes
         self.needs: list[Callable[[], int | None]] = []  # each returns the first entry needed, or None
-        self._required = required
+        self.requirements: list[Callable[[], int | None]] = []  # like `needs`
         self.discard_before = 0  # `retain_bytes` does not cover earlier entries
 
     def newest(self, size: int) -> int | None:
@@ -49,7 +43,8 @@ class LogRetention:
         needed = (self._retained(), *(need() for need in self.needs))
         first = min((index for index in needed if index is not None), default=None)
         limited = None if first is None else max(first, self.newest(self._limit()) or 0)
-        return min((index for index in (limited, self._required()) if index is not None), default=None)
+        required = (requirement() for requirement in self.requirements)
+        return min((index for index in (limited, *required) if index is not None), default=None)
 
     def _retained(self) -> int | None:
         first = self.newest(self._retain_bytes) if self._retain_bytes else None

@@ -56,6 +56,10 @@ class ComparisonDocument(Document, frozen=True, kw_only=True):
 COMPARISONS: Final = documents.Collection(BARRIER_COLLECTION, ComparisonDocument)
 
 
+def newest_comparison(catalog: Catalog) -> ComparisonDocument:
+    return COMPARISONS.get(catalog, KEY) or ComparisonDocument()
+
+
 class MemberReport(Struct):
     """What `verify --storage` reports about one member."""
 
@@ -111,7 +115,7 @@ class Comparisons:
 
     @property
     def document(self) -> ComparisonDocument:
-        return self._server.documents.get(COMPARISONS, KEY) or ComparisonDocument()
+        return newest_comparison(self._server.machine.catalog)
 
     def issues(self, catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         document = self.document

@@ -7,14 +7,10 @@ comparisons have found them in a minority. They stay so until they are replaced,
 from __future__ import annotations
 
 import logging
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
-
-from twisted.internet.defer import Deferred
-from twisted.internet.threads import deferToThread
 
 from rewinddb.model.documents import Row
 from rewinddb.model.errors import RewindError, StorageDamaged
@@ -25,10 +21,9 @@ from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult, CheckStorage, Damage, Position
 from rewinddb.server.integrity.history import LocalHistory
 from rewinddb.server.integrity.read_errors import ReadErrors, Unconfirmed
-from rewinddb.server.integrity.records import PLACEHOLDER_DIR, DamageRecord, set_rows_aside
+from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.server.integrity.runner import CheckRunner
 from rewinddb.storage.damage import is_io_error
-from rewinddb.storage.engine import Engine
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -76,10 +71,6 @@ class StorageHealth:
     def damage(self) -> Finding | None:
         """The finding about the current rows."""
         return self._record.damage
-
-    @property
-    def last_finding(self) -> Finding | None:
-        return self._record.finding
 
     def issues(self, remedy: str) -> Iterator[Issue]:
         if (finding := self.damage) is not None:
@@ -183,7 +174,7 @@ class StorageHealth:
         if result.rows is None and self.damage is finding and not node.is_refilling:
             log.warning("the storage has passed a full check, and no longer counts as damaged")
             self._record.close(finding)
-            self.save()
+            self._record.try_save()
             self.passed_failure = node.damage
             node.resume_applying()
             self._on_change()
@@ -197,43 +188,15 @@ class StorageHealth:
     def _store(self, transition: Callable[[Finding], None], damage: Damage) -> None:
         transition(finding := damage.as_finding(self._directory.path))
         log.error("found damaged storage: %s", finding)
-        self.save()
+        self._record.try_save()
 
     # -- files
 
     def remember_vaults(self, vaults: list[Row]) -> None:
         self._record.remember_vaults(vaults)
-        self.save()
-
-    def save(self) -> None:
-        """Saves the record. After a failure, as on a full disk, the next call tries again."""
-        try:
-            self._record.save()
-        except OSError as error:
-            log.debug("could not record the state of the storage: %s", error)
+        self._record.try_save()
 
     def rows_reopened(self, before: Path) -> None:
         self._record.carry_over(before)
-        self.save()
+        self._record.try_save()
         self._on_change()
-
-    def take_replaced(self, engine: Engine, rows: Path) -> bool:
-        """Sets aside the `rows` that a snapshot has replaced if they are damaged, and returns whether they are."""
-        finding, data_dir = self._record.damage_of(rows), self._directory.path
-        if finding is None:
-            return False
-
-        def move() -> None:
-            engine.close()
-            shutil.rmtree(data_dir / PLACEHOLDER_DIR, ignore_errors=True)
-            set_rows_aside(data_dir, rows)
-
-        async def finish(moved: Deferred[None]) -> None:
-            await moved
-            log.warning("replaced the damaged rows by those of a sound member; the old files are in damaged/rows")
-            self._record.close(finding)
-            self.save()
-
-        BackgroundTask("setting the damaged rows aside", log).start(finish, deferToThread(move))
-        self._on_change()
-        return True

@@ -109,6 +109,13 @@ class DamageRecord:
         if self._state != self._saved:
             self._write()
 
+    def try_save(self) -> None:
+        """Like `save`. After a failure, as on a full disk, the next call tries again."""
+        try:
+            self.save()
+        except OSError as error:
+            log.debug("could not record the state of the storage: %s", error)
+
     def restore(self) -> bool:
         """Rewrites the file if it is damaged or lost, and returns whether it was. Raises OSError."""
         with suppress(OSError):

@@ -12,32 +12,26 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.documents import Row, to_datum
-from rewinddb.model.errors import BadSetting, Corrupt, DiskFull, Overloaded, RewindError, StorageDamaged
+from rewinddb.model.errors import BadSetting, DiskFull, Overloaded, RewindError, StorageDamaged
 from rewinddb.model.issue import Issue
-from rewinddb.model.storage_findings import UNREADABLE, StorageStatus
+from rewinddb.model.storage_findings import UNREADABLE
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.service import ClusterService
-from rewinddb.server.cluster.snapshot_files import DAMAGED_SNAPSHOT, suggests_damage
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
-from rewinddb.server.integrity.check import CheckResult, CheckStorage
+from rewinddb.server.integrity.check import CheckResult
 from rewinddb.server.integrity.comparison import Comparisons
-from rewinddb.server.integrity.health import ANY_FILE, ANY_SEGMENT, StorageHealth
+from rewinddb.server.integrity.condition import StorageCondition
+from rewinddb.server.integrity.health import ANY_SEGMENT, StorageHealth
 from rewinddb.server.integrity.history import Checkpoints, LocalHistory
 from rewinddb.server.integrity.member_checks import MemberChecks
-from rewinddb.server.integrity.records import DamageRecord
 from rewinddb.server.integrity.refill import Refills
 from rewinddb.server.integrity.reopening import reopen_rows
-from rewinddb.server.integrity.runner import CheckRunner
-from rewinddb.server.integrity.scrub import ScrubSchedule
-from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.server.system_tables.table import refuse_writes
 from rewinddb.storage.compaction_sizes import Ranges
-from rewinddb.storage.damage import SUSPICIONS, named_file
-from rewinddb.storage.engine import Engine
+from rewinddb.storage.damage import SUSPICIONS
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import RocksEngine
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -70,6 +64,11 @@ def suspect_log() -> None:
     SUSPICIONS.report(ANY_SEGMENT)
 
 
+def suspect_rows(error: StorageDamaged) -> None:
+    """Reports that the node has paused, because an entry could not be applied."""
+    SUSPICIONS.report(error.file)
+
+
 class IntegrityService:
     """Looks for damage on a running server and responds to it.
 
@@ -77,19 +76,19 @@ class IntegrityService:
     """
 
     def __init__(
-        self, server: ServerContext, cluster: ClusterService, record: DamageRecord, ports: IntegrityPorts
+        self, server: ServerContext, cluster: ClusterService, condition: StorageCondition, ports: IntegrityPorts
     ) -> None:
         self._server = server
         self._cluster = cluster
         self._ports = ports
-        self._runner = CheckRunner(server.launcher, Sleeper(server.timers), lambda: self._engine.latency.is_slow)
+        self._condition = condition
+        self._runner, self._schedule = condition.runner, condition.schedule
+        condition.on_repaired.append(self._health_changed)
         history = LocalHistory(server, ports.checkpoints, ports.close_past_states)
-        self._health = health = StorageHealth(server, record, self._runner, history, self._health_changed)
+        self._health = health = StorageHealth(server, condition.record, self._runner, history, self._health_changed)
         self._refills = Refills(server, cluster, history, ports.stop_readers, ports.on_fatal)
         self._checks = MemberChecks(server, health, self._runner, ports.checkpoints, self._scrub_now)
         self._comparisons = Comparisons(server, self._checks)
-        rate = server.settings.storage.scrub_bytes_per_second
-        self._schedule = ScrubSchedule(server.directory.path, rate, server.launcher.seconds)
         self._scrubbing = BackgroundTask("the scrub", log)
         self._refilling = BackgroundTask("the refill", log)
         self._recovering = BackgroundTask("the wait for the disk", log)
@@ -115,7 +114,7 @@ class IntegrityService:
         else:
             self.vaults_changed()
         if health.damage is not None:
-            health.save()
+            self._condition.record.try_save()
             self._health_changed()
 
     def stop(self) -> None:
@@ -130,26 +129,18 @@ class IntegrityService:
     def tick(self) -> None:
         if not self._is_running:
             return
-        self._health.save()
+        self._condition.record.try_save()
         self._ports.checkpoints.is_expendable = self._health.damage is not None and self._refills.source() is not None
         if self._schedule.is_due and not self._scrubbing.is_running and not self._server.node.is_paused:
             self._scrubbing.start(self._scrub)
-        errors, known = self._engine.sizes()["background_errors"], self._background_errors
+        errors, known = self._condition.engine.sizes()["background_errors"], self._background_errors
         self._background_errors = errors
         if errors > known:
-            self._engine.report_background_error()
+            self._condition.engine.report_background_error()
         if not self._reopening.is_running and self._should_reopen():
             self._reopening.start(self._reopen)
         self._checks.tick()
         self._comparisons.tick()
-
-    def status(self) -> StorageStatus:
-        return StorageStatus(
-            is_damaged=self._health.damage is not None,
-            finding=self._health.last_finding,
-            scrubbed_ms=self._schedule.completed_ms,
-            compared_ms=self._comparisons.document.completed_ms,
-        )
 
     def issues(self) -> Iterator[Issue]:
         if self._health.damage is not None:
@@ -158,14 +149,6 @@ class IntegrityService:
             yield from self._cluster.snapshots.issues()
 
     # -- events
-
-    def applying_failed(self, error: StorageDamaged) -> None:
-        self._health.suspect(error.file)
-
-    def snapshot_rejected(self, reason: str) -> None:
-        if suggests_damage(reason):
-            self._cluster.snapshots.release()
-            self._health.suspect(named_file(reason) or ANY_FILE)
 
     def comparison_changed(self) -> None:
         self._checks.on_entry(self._comparisons.document.id)
@@ -185,7 +168,7 @@ class IntegrityService:
 
     def update_compactions(self) -> None:
         """Allows compactions unless the rows are damaged: one that met the damage would stop all writes."""
-        self._engine.allow_compactions(self._health.damage is None)
+        self._condition.engine.allow_compactions(self._health.damage is None)
 
     def _health_changed(self) -> None:
         server, finding = self._server, self._health.damage
@@ -211,7 +194,7 @@ class IntegrityService:
             return False
         if finding is None:
             return node.damage is self._health.passed_failure
-        has_rows = finding.kind == UNREADABLE and self._engine.directory == self._server.directory.rows
+        has_rows = finding.kind == UNREADABLE and self._condition.engine.directory == self._server.directory.rows
         return has_rows and node.applied_index > self._reopened_index and not self._refills.is_possible
 
     async def _reopen(self) -> None:
@@ -252,7 +235,7 @@ class IntegrityService:
                 if self._health.damage is None:
                     node.resume_applying()
 
-    # -- called by log retention and by the snapshot manager
+    # -- called by log retention
 
     def keep_from(self) -> int | None:
         """The first entry that a repair could use."""
@@ -265,13 +248,6 @@ class IntegrityService:
         if (archived := self._ports.archived_index()) is not None:
             return archived + 1
         return 1 if self._refills.source() is None else None
-
-    def check_snapshot(self, rows: Path, log_index: int) -> Deferred[None]:
-        """Reads a received snapshot before it is installed, so that damage does not spread. Fails with Corrupt."""
-        return Deferred.fromCoroutine(self._check_snapshot(rows, log_index))
-
-    def take_replaced(self, engine: Engine, rows: Path) -> bool:
-        return self._health.take_replaced(engine, rows)
 
     # -- checks
 
@@ -294,14 +270,3 @@ class IntegrityService:
     async def _verify_on_loop(self) -> object:
         await self._runner.sleep(0)  # leaves the query's fiber
         return await self._comparisons.verify()
-
-    async def _check_snapshot(self, rows: Path, log_index: int) -> None:
-        result = await self._runner.run(CheckStorage(rows=rows, log_index=log_index, scratch=self._health.scratch))
-        if result.rows is not None:
-            raise Corrupt(f"{DAMAGED_SNAPSHOT}: {result.rows}")
-
-    @property
-    def _engine(self) -> RocksEngine:
-        engine = self._server.machine.engine
-        assert isinstance(engine, RocksEngine)
-        return engine

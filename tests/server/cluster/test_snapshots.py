@@ -68,7 +68,7 @@ class Server:
             conf=lambda: self.conf,
             open_engine=lambda path: RocksEngine(path, SMALL),
             switch=self.machine.switch,
-            checks=lambda: self,
+            checks=self,
             reactor=self.clock,
             needs_hashes=lambda: self.needs_hashes,
             in_thread=maybeDeferred,
