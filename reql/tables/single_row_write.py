@@ -5,7 +5,12 @@ so errors, backtraces, statistics and waits come from there. `tests/reql/tables/
 both paths produce the same responses and rows.
 
 A write that is the whole query and can be answered with a promise needs no fiber (`write_inline`), unless it misses
-the cache. In a fiber, it waits for the disk and then takes the fast path again.
+the cache. In a fiber, it waits for the disk and then takes the fast path again. For example:
+
+    table.get(1).update({"n": 2})                 inline
+    r.expr([table.get(1).delete(), ...])          the fast path, in the fiber of the enclosing query
+    table.insert({"id": 1}), if that row exists   the fast path gives up, and the general one reports the conflict
+    table.insert(row, return_changes=True)        the general path, which is chosen when the query is compiled
 """
 
 from __future__ import annotations
@@ -80,6 +85,7 @@ def insert_runner(node: Node) -> Run:
     if durability is _UNKNOWN or len(node.arguments) != 2:
         return node.run
     target, document = node.arguments
+    # The general path evaluates the document again after a fallback, so `insert(r.http(url))` would send two requests.
     if target.term != Term.TABLE or document.term != Term.DATUM:
         return node.run
     find, document_of = target.run, document.run
@@ -144,6 +150,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             return None
         table_id = source.table.table_id
         text: bytes | None = None
+        # `rule` must not yield. Otherwise two increments could both read n = 1, and both write n = 2.
         fibers, env.fibers = env.fibers, ATOMIC
         try:
             require_table(env, "write", table)
@@ -206,6 +213,7 @@ def _preserves_primary_key(primary_key: str, old: dict[str, Any], new: Any) -> b
     if new.__class__ is not dict or d.PTYPE_KEY in new:
         return False
     kept, given = old[primary_key], new.get(primary_key)
+    # An update leaves the key's object in place. `==` is safe only for strings, because Python has `1 == True`.
     return given is kept or (given.__class__ is str and given == kept)
 
 

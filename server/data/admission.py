@@ -10,7 +10,8 @@ The first restriction that applies gives the error:
     shortage       the disk space monitor                              writes that need space
     hold           a leadership transfer, a demotion, a startup        new writers, which run again afterwards
 
-Invariant: lifting one restriction never lifts another.
+Invariant: lifting one restriction never lifts another. If a demoted server's disk fills up and is then enlarged, the
+shortage ends, and the fence's refusal remains.
 """
 
 from __future__ import annotations
@@ -55,6 +56,8 @@ class WriteHold:
     """Pauses writes without failing them. System documents in `writable_collections` are exempt.
 
     It stops a query at its first write, when it has had no effect. The query runs again once all holds have ended.
+    During a leadership transfer, for example, an update that is halfway through its table continues, because it could
+    not be repeated. An insert that has just arrived waits, and then goes to the new leader.
     """
 
     writable_collections: Collection[str] = ()
@@ -100,9 +103,12 @@ class WriteAdmission:
         for reason, writable_collections in self._refusals.values():
             if ignores_refusals or _changes_only(writable_collections, effects):
                 continue
+            # A client may safely repeat a query that has "failed". After an update has incremented half of its rows,
+            # that would increment them twice.
             if has_written:
                 raise ReqlOpIndeterminateError(f"{reason}  The query's earlier writes remain applied.")
             raise ReqlOpFailedError(reason)
+        # The rest concerns only the leader: a follower with a full disk forwards the write instead of failing it.
         if not self._log.can_serve:
             raise not_leader_error()
         self.check_read_only(effects)
@@ -118,7 +124,7 @@ class WriteAdmission:
         """Raises ReqlOpFailedError if an effect changes a read-only table or database."""
         if self.exempt_fiber is None or self._fibers.current is not self.exempt_fiber:
             for effect in effects:
-                if effect[1] in self.read_only:
+                if effect[1] in self.read_only:  # the item after the kind names the object that the effect changes
                     raise ReqlOpFailedError(self.read_only[effect[1]])
 
     @property

@@ -8,6 +8,13 @@ Invariant: a row effect is proposed only for a table that exists at the end of t
 with no other write between those checks and the proposal. An atomic query buffers its batches, and `transactions` makes
 the same checks for all of them at its end.
 
+Nothing is locked, so a fiber must not yield between `writing` and `commit`. With a unique index on `email`:
+
+    fiber 1   put(ann@x): free ── yields ──────────────────────────► commit: a duplicate
+    fiber 2                              put(ann@x): free ── commit
+
+The gate therefore remembers only the newest batch, and fiber 1's commit raises instead.
+
 Runs on the reactor thread.
 """
 
@@ -94,7 +101,7 @@ class CommitGate:
                 self._transactions.wait_until_writable(table_id)
             if prepare is None:
                 return
-            prepare()
+            prepare()  # it may yield, as for a read from disk, and an atomic query may reserve the table meanwhile
             if table_id not in self._reserved:
                 return
 
@@ -130,6 +137,8 @@ class CommitGate:
             raise WriteDeclined
         self._open = None
         effect = (DELETE_ROW, table_id, key) if new is None else (PUT_ROW, table_id, key, new)
+        # `get(key).delete()` as a whole query is never destructive, and need not be counted. Inside a `for_each`, the
+        # same write may be one of a million.
         if is_last:
             return self._submit([effect], durability, query, 1 if old is None else 0, is_last)
         if applied := self._submit_counted([effect], durability, query, 1 if old is None else 0, is_last=False):
@@ -163,6 +172,7 @@ class CommitGate:
         self, effects: list[Effect], durability: str, query: WritingQuery, new: int, *, is_last: bool
     ) -> Subscribe | None:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
+        # Counting needs the table's size before the write, and recording needs the query's ID, which is its log index.
         may_be_destructive = len(effects) > new and self._destructive.count_rows(query, effects[new:])
         applied = self._submit(effects, durability, query, new, is_last)
         if may_be_destructive:
@@ -222,7 +232,9 @@ class GatedBatch(RowBatch):
         gate = self._gate
         gate._close(self)
         effects = self.effects
-        if len(effects) > self.new and (len(effects) > 1 or (self._query and self._query.entry)):
+        # Inserts destroy nothing, and neither does a query of one row. But a single row counts if its query has written
+        # before (`entry`), since it may be the last one of a `delete()` that empties the table.
+        if len(effects) > self.new and (len(effects) > 1 or self._query.entry):
             return gate._submit_counted(effects, durability, self._query, self.new, is_last=True)
         return gate._submit(effects, durability, self._query, self.new, is_last=True) if effects else None
 

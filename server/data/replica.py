@@ -284,12 +284,24 @@ class Replica:
         """Appends rows that have passed the commit gate to the log. Returns how to wait for them, if the query must.
 
         This is step 2 of "The path of a write" in docs/architecture.md. The node then syncs, replicates and applies the
-        entry, and `when_applied` releases the response.
+        entry, and `when_applied` releases the response. For example, four writes in one loop iteration:
+
+            write                        log entry    its query continues
+            A  one row, hard       ─┬─►  41           when 41 is applied
+            B  one row, hard       ─┘                 when 41 is applied
+            C  100 rows, hard      ───►  42           when 42 is applied
+            D  one row, soft       ───►  43           at once on a single server; see `_acknowledge_soft`
+
+        A and B wait in the open batch, which has no log index yet. C may have read their rows, so it proposes that
+        batch before its own entry. D cannot join a batch: later reads need its log index, to wait for it.
+
+        The first `new` effects are inserts. `is_last` says that the query writes nothing more.
         """
-        if self.admission.read_only:
+        if self.admission.read_only:  # `is_open` does not cover single tables, and a batched write skips `check`
             self.admission.check_read_only(effects)
 
-        # Hard writes of one row share an entry, unless something could refuse them.
+        # Hard writes of one row share an entry, unless something could refuse them. A batch fails as a whole, whereas
+        # a nearly full disk must refuse A's insert and still accept B's delete.
         is_single = durability == "hard" and len(effects) == 1 and effects[0][0] in SingleRowEffect.kinds
         if is_single and self.admission.is_open and self._log.accepts_proposals:
             return self._add_to_batch(effects[0], query, new, may_write_more=not is_last)
@@ -337,6 +349,7 @@ class Replica:
         self._close_batch()
         if self._attempts:
             self.transactions.before_write(effects)
+        # A mark holds until the next one, so the first effect names the query for the whole entry.
         if query is None:
             position = self._append(effects, are_rows, unpacked)
         else:
@@ -362,9 +375,11 @@ class Replica:
             self.leadership.batch = batch = WriteBatch()
         writer = self._fibers.current
         if writer is not None and writer not in self.writers:
+            # If this batch is refused, a query that began in it has had no effect, and may run again on the next
+            # leader. One that had written before stays in `writers`, and fails as indeterminate.
             self.writers.add(writer)
             batch.writers.append(writer)
-        row = effect[3] if effect[0] == PUT_ROW else None
+        row = effect[3] if effect[0] == PUT_ROW else None  # an effect is (kind, table ID, key[, row])
         if is_first:
             self._marks.begin_entry()
         if query is not None:
@@ -374,6 +389,7 @@ class Replica:
         elif batch.effects:
             effect = (*effect, UNKNOWN_MARK)
         is_full = batch.add(effect, row)
+        # Of two increments of one row in this batch, the second must read the result of the first.
         self._pending.batched[effect[1], effect[2]] = row
         if is_first:
             self._log.before_iteration(self._propose_batch)
