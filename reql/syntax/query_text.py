@@ -196,8 +196,6 @@ class _Printer:
                 if has_trait(id, RETURNS_PARTS)
                 else json.dumps(arguments[-1][:MAX_NAME])
             )
-        elif id == Term.GET_ALL and self._show is redact and not self._shows_indexes:
-            texts[1:] = dict.fromkeys(texts[1:])  # a script's short last batch must have the text of the others
         if index is not None:
             texts.append(f"{{index: {self._index(index)}}}")
         if id == Term.FUNCALL and len(texts) > 1:

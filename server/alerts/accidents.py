@@ -159,9 +159,10 @@ class AccidentReporter:
         selection = QueryId.parse(found.selection or found.query)
         if selection.last and found.key not in self._own:  # a former leader may have recorded only some of the queries
             selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
+        ids = " ".join([str(selection), *found.last_batches])
         earlier = self._reported.pop(found.key, "" if found.is_reported else None)
-        is_repeated = earlier == str(selection) or (goes_on and earlier == "")
-        self._reported[found.key] = earlier or "" if is_repeated else "" if goes_on else str(selection)
+        is_repeated = earlier == ids or (goes_on and earlier == "")
+        self._reported[found.key] = earlier or "" if is_repeated else "" if goes_on else ids
         if len(self._reported) > MAX_REMEMBERED:
             del self._reported[next(iter(self._reported))]
         if is_repeated:
@@ -171,7 +172,7 @@ class AccidentReporter:
         elif found.action == DROPPED:
             advice = _undrop_advice(found, self._documents.catalog())
         else:
-            advice = f"To preview the repair, run `rewinddb undo {selection} --dry-run`."
+            advice = f"To preview the repair, run `rewinddb undo {ids} --dry-run`."
         state = [GOES_ON] if goes_on else [HAS_ENDED] * (earlier is not None)
         return _Report(found, " ".join([f"{_summary(found, goes_on=goes_on)}.", *state, advice]))
 

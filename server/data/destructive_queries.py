@@ -45,7 +45,8 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         action: `dropped`, `deleted`, `changed`, or `deleted or changed`.
         is_final: The queries so far are known to write no more.
         is_reported: An earlier state of the run has been reported.
-        selection: The ID that covers all `queries` of the run. Release 0.8.0 has no runs, and leaves it empty.
+        selection: The ID that covers the `queries` of the run. Release 0.8.0 has no runs, and leaves it empty.
+        last_batches: The IDs of the queries that ended the run with another text, which `selection` does not cover.
         addresses: The number of those from which they came, of which `address` is the first.
         uuid: That of a dropped table or database, which an undrop gives it again.
     """
@@ -62,6 +63,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
     is_final: bool
     is_reported: bool = False
     selection: str = ""
+    last_batches: Sequence[str] = ()
     queries: int = 1
     addresses: int = 1
     text: str = ""
@@ -141,7 +143,7 @@ class DestructiveQueries:
         matters = False
         for table_id, group in groupby(effects, itemgetter(1)):
             rows, tally = list(group), query.tallies.get(table_id)
-            is_in_run = (query.client[0], query.text, table_id) in self._runs
+            is_in_run = (query.client[0], query.text, table_id) in self._runs.watched
             if tally is None:
                 total_rows = self._rows.count(table_id)
                 if total_rows < MIN_ROWS and rows[0][0] != DELETE_ROW and not is_in_run:
@@ -211,6 +213,9 @@ class DestructiveQueries:
         now_ms = self._now_ms()
         tallies: dict[int, Tally] = query.tallies or {}
         for tally in tallies.values():
+            ended = None if tally.run else self._runs.add_last_batch(query, query_id, tally, now_ms)
+            if ended and _is_destructive(ended):
+                self._record_run(ended)
             if tally.run is None and (joined := self._run_for(query, query_id, tally)) is not None:
                 self._runs.join(joined, query, query_id, tally)
             if (run := tally.run) is None:
@@ -222,7 +227,7 @@ class DestructiveQueries:
                     tally.is_finished, run.unfinished = True, run.unfinished - 1
                 if run.rows >= MIN_ROWS or run.written_bytes >= PROTECTED_BYTES:
                     self._protect(run.founder.entry, has_ended=not run.unfinished and _is_trickle(run))
-                if run.rows >= max(MIN_ROWS, MIN_SHARE * run.total_rows) or (run.is_emptied and run.is_worth_keeping):
+                if _is_destructive(run):
                     self._record_run(run)
                 if run.rows >= max(MIN_STORED_ROWS, RECORD_GROWTH * run.stored_rows) and run.is_batched:
                     run.stored_rows = run.rows
@@ -273,6 +278,10 @@ class DestructiveQueries:
         return rows >= (MIN_ROWS if is_young else 1)
 
 
+def _is_destructive(run: WriteRun) -> bool:
+    return run.rows >= max(MIN_ROWS, MIN_SHARE * run.total_rows) or (run.is_emptied and run.is_worth_keeping)
+
+
 def _is_trickle(run: WriteRun) -> bool:
     """Whether a run is too slow to become destructive within a day."""
     return run.distinct * DAY_MS < MIN_SHARE * run.total_rows * (run.last_ms - run.time_ms)
@@ -312,7 +321,8 @@ def _finding(run: WriteRun) -> DestructiveQuery:
         action=" or ".join(actions),
         is_final=not run.unfinished,
         selection=str(run.selection),
-        queries=run.queries,
+        last_batches=[str(query_id) for query_id, _ in run.last_batches.values()],
+        queries=run.queries + len(run.last_batches),
         addresses=len(run.addresses),
         text=text,
         is_emptied=run.is_emptied,

@@ -30,6 +30,7 @@ MAX_KEYS: Final = 100_000  # 8 MB for each run; a later row counts each time tha
 MAX_TOTAL_KEYS: Final = 400_000
 
 _TRUNCATION: Final = re.compile(r'table\("[^"]*"\)\.delete\(\)$')
+_LISTED_KEYS: Final = re.compile(r"(?<=\.get_all\()([^,()]+)(?:, \1)+(?=\))")
 
 RunKey = tuple[str, str, int]
 """(user, query text, table ID)"""
@@ -45,6 +46,7 @@ class WriteRun:
         last_entry: the entry in which its newest query began.
         unfinished: the number of its queries that are not known to have ended.
         remainders: the addresses whose newest query in it wrote only a few rows.
+        last_batches: by address, the query with a shorter list of keys that has followed its newest query.
         keys: hashes of the first ones, since a row may be written many times.
     """
 
@@ -62,6 +64,7 @@ class WriteRun:
     unfinished: int = 0
     addresses: dict[str, None] = field(default_factory=dict)
     remainders: set[str] = field(default_factory=set)
+    last_batches: dict[str, tuple[QueryId, Tally]] = field(default_factory=dict)
     deleted: int = 0
     changed: int = 0
     distinct: int = 0
@@ -74,7 +77,10 @@ class WriteRun:
 
     @property
     def rows(self) -> int:
-        return min(self.distinct, self.total_rows)
+        rows = self.distinct
+        for _, tally in self.last_batches.values():
+            rows += tally.all_distinct + len(tally.keys)
+        return min(rows, self.total_rows)
 
     @property
     def selection(self) -> QueryId:
@@ -146,9 +152,50 @@ class Tally:
 
 
 class WriteRuns(dict[RunKey, WriteRun]):
-    """The runs that a query may still join."""
+    """The runs that a query may still join.
 
-    _key_count = 0
+    Attributes:
+        watched: for the key of each run, and each key that its last batch may have, the keys of those runs.
+    """
+
+    def __init__(self) -> None:
+        self.watched: dict[RunKey, set[RunKey]] = {}
+        self._key_count = 0
+
+    def _insert(self, run: WriteRun) -> None:
+        if run.key not in self:
+            for key in _batch_keys(run.key):
+                self.watched.setdefault(key, set()).add(run.key)
+        self[run.key] = run
+
+    def _remove(self, run: WriteRun) -> WriteRun:
+        for key in _batch_keys(run.key):
+            self.watched[key].remove(run.key)
+            if not self.watched[key]:
+                del self.watched[key]
+        return self.pop(run.key)
+
+    def add_last_batch(self, query: ClientQuery, query_id: QueryId, tally: Tally, now_ms: int) -> WriteRun | None:
+        """Notes a query that ends a run with fewer keys than its other batches, and returns that run.
+
+        Its text differs, so the run's ID does not cover it, and the repair names it separately. If the texts were made
+        equal instead, that ID would also revert the application's write:
+
+            40  get_all(..., ..., ...).delete()    the script
+            41  get_all(...).delete()              the application; forgotten when 42 arrives
+            42  get_all(..., ..., ...).delete()    the script
+            43  get_all(..., ...).delete()         its last batch: `undo 40..42 43`
+        """
+        user, address = query.client
+        own_key = (user, query.text, tally.table_id)
+        for key in sorted(self.watched.get(own_key, set()) - {own_key}):
+            run = self[key]
+            if run.is_continued_by(tally, now_ms) and run.ends_with(tally, address):
+                run.last_batches.setdefault(address, (query_id, tally))
+            if address in run.last_batches and run.last_batches[address][1] is tally:
+                run.is_emptied |= tally.is_emptying
+                return run
+        return None
 
     def joined_by(self, query: ClientQuery, tally: Tally, now_ms: int) -> WriteRun | None:
         """Returns the run that a query continues, if any."""
@@ -161,13 +208,14 @@ class WriteRuns(dict[RunKey, WriteRun]):
     def join(self, run: WriteRun, query: ClientQuery, query_id: QueryId, tally: Tally) -> None:
         tally.run = run
         run.first, run.last_entry = min(run.first, query_id), max(run.last_entry, query_id.entry)
+        run.last_batches.pop(query.client[1], None)
         run.queries += 1
         run.unfinished += 1
         if len(run.addresses) < MAX_ADDRESSES:
             run.addresses[query.client[1]] = None
         if run.key not in self and len(self) >= MAX_RUNS:
-            del self[min(self.values(), key=attrgetter("distinct")).key]
-        self[run.key] = run
+            self._remove(min(self.values(), key=attrgetter("distinct")))
+        self._insert(run)
 
     def add(self, query: ClientQuery, tally: Tally, now_ms: int) -> None:
         """Moves the rows of a tally to its run."""
@@ -177,7 +225,8 @@ class WriteRuns(dict[RunKey, WriteRun]):
             run.remainders.discard(address)
             run.pause_ms = min(max(run.pause_ms, 3 * (now_ms - (run.last_ms or now_ms))), MAX_PAUSE_MS)
             run.last_ms = now_ms
-            self.setdefault(run.key, run)  # it expires during a long pause within a query
+            if run.key not in self:  # it expires during a long pause within a query
+                self._insert(run)
         elif address in run.addresses:
             run.remainders.add(address)
         fresh = tally.keys - run.keys
@@ -195,5 +244,15 @@ class WriteRuns(dict[RunKey, WriteRun]):
     def expire(self, now_ms: int) -> Iterator[WriteRun]:
         """Removes and yields the runs that no query can join any more."""
         for run in [run for run in self.values() if not 0 <= now_ms - run.last_ms < MAX_PAUSE_MS]:
-            yield self.pop(run.key)
+            yield self._remove(run)
         self._key_count = sum(len(run.keys) for run in self.values())
+
+
+def _batch_keys(key: RunKey) -> Iterator[RunKey]:
+    """Yields a run's key, and that key with each shorter list of arguments of its `get_all`."""
+    yield key
+    user, text, table_id = key
+    if listed := _LISTED_KEYS.search(text):
+        arguments = listed[0].split(", ")
+        for count in range(1, len(arguments)):
+            yield user, text[: listed.start()] + ", ".join(arguments[:count]) + text[listed.end() :], table_id

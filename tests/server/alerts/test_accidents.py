@@ -47,7 +47,7 @@ class Site:
         """Does what the commands of the reports do, in their order."""
         for words in map(str.split, re.findall(r"`rewinddb ([^`]*)`", " ".join(reports))):
             if words[0] == "undo":
-                job = self.members.leader.do("undos", queries=[words[1]])
+                job = self.members.leader.do("undos", queries=words[1:-1])
             else:
                 job = self.members.leader.do("restores", tables=[words[1]], to=f"index:{int(words[3]) - 1}")
             assert job["state"] == "successful", job
@@ -165,7 +165,22 @@ def test_batches_of_keys_are_one_accident_with_their_remainder(small, rows):
     model = small.rows(TABLE)
     for first in range(0, rows, 6):
         small.ask(TABLE.get_all(*range(first, min(first + 6, rows))).delete())
-    small.repair(small.reports()[-1:])
+    [report] = small.reports()
+    assert f"deleted all {rows} rows" in report
+    small.repair([report])
+    assert small.rows(TABLE) == model
+
+
+@pytest.mark.parametrize("rows", [24, 26])
+def test_command_spares_correct_deletions_of_fewer_keys_amid_the_batches(small, rows):
+    small.fill("t", 40)
+    model = small.rows(TABLE)
+    for correct, first in enumerate(range(0, rows, 6), 30):
+        small.ask(TABLE.get_all(*range(first, min(first + 6, rows))).delete())
+        if first != 18:  # directly after the last full batch, it could be the script's
+            small.ask(TABLE.get_all(correct).delete())
+            del model[correct]
+    small.repair(small.reports())
     assert small.rows(TABLE) == model
 
 
