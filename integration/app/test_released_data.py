@@ -4,6 +4,7 @@ A release uses the features that it has. What its own server answers is the expe
 """
 
 import json
+import re
 import time
 from datetime import datetime
 
@@ -289,3 +290,25 @@ def test_declared_vault_undo_by_value_and_stream_position(release, start, vault,
     added = output.read_text().removeprefix(mirrored)
     assert added.count("after the upgrade") and "price" not in added
     rewinddb("drill")
+
+
+@releases_from("82ac714f")
+def test_accident_that_awaits_its_report(release, start, vault):
+    old = start(command=release.install())
+    conn, rewinddb = old.connect(), command_for(old, release.install())
+    create_shop(conn)
+    ITEMS.insert([{"id": n, "price": n or None} for n in range(1200)]).run(conn)
+    rewinddb("vault", "add", "main", vault)
+    rewinddb("backup")
+    original = rows(conn)
+    ITEMS.delete().run(old.connect(**CLERK))
+    assert old.stop() == 0
+
+    upgraded = start()
+    rewinddb = command_for(upgraded)
+    report = r"clerk from .* deleted all 1,200 rows .*`rewinddb undo (\S+) --dry-run`"
+    query = wait_until(lambda: re.search(report, old.output + upgraded.output), "the report")[1]
+    writes = json.loads(rewinddb("writes", "shop", "--each", "--json"))["writes"]
+    assert [one["deleted"] for one in writes if one["user"] == "clerk"] == [1200]
+    rewinddb("undo", query)
+    assert rows(upgraded.connect()) == original

@@ -38,18 +38,8 @@ LEFT_OUT = {
 }
 """The tests that use more than a driver and the command line, by reason. A different answer is never a reason."""
 
-EXPIRED = "A position expired when the log was trimmed, although the local history still had its entries."
 EXPECTED_FAILURES = {
-    "backup/test_bad_deployment.py::test_preview_names_the_databases_of_a_shape": (
-        "An undo reverted a whole array, with a warning, although --ignore named one of its positions."
-    ),
-    "backup/test_replaced_members.py::test_new_leader_has_the_lease_the_missing_log_and_all_origins": (
-        "An undo did not warn of the writes of the same shape that only the vault had."
-    ),
     "backup/test_time_travel.py::test_restore_renamed_by_key_and_in_place": "Commands refused a time without a zone.",
-    "reql/test_change_stream.py::test_follower_serves_its_stream_until_it_is_cut_off_or_gets_a_snapshot": EXPIRED,
-    "reql/test_change_stream.py::test_stalled_stream_retains_the_log_up_to_the_limit": EXPIRED,
-    "reql/test_resumed_feeds.py::test_rows_older_than_the_log_leave_a_filter_after_a_crash": EXPIRED,
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 
