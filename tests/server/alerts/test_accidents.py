@@ -265,7 +265,7 @@ def test_hourly_job_is_reported_twice(small):
 class Shop:
     """The work of one day, and the accidents that may be planted in it. Each returns the tables that it harms."""
 
-    OPTIONAL = ("name", "email", "phone", "bio", "city", "plan", "theme", "locale")
+    OPTIONAL = ("name", "email", "phone", "bio", "city", "plan", "theme", "locale", *"abcdefgh")
 
     def __init__(self, site):
         self.site, self.rng, self.day = site, random.Random(1), 0

@@ -83,6 +83,16 @@ def test_backlog_is_paced_is_one_query_and_does_not_starve_other_tables():
     assert server.slept_s == pytest.approx(4.6)
 
 
+def test_time_without_a_core_does_not_shrink_a_batch(monkeypatch):
+    server = Expiring()
+    server.insert([1] * 20)
+    entries = len(server.log.payloads)
+    monkeypatch.setattr(expiry, "thread_time", lambda: 0.0)
+    server.pool.run_s = lambda: 2 * expiry.BATCH_S
+    assert server.tick() == []
+    assert len(server.log.payloads) == entries + 1
+
+
 def test_idle_tables_are_visited_in_turns(monkeypatch):
     monkeypatch.setattr(expiry, "TABLES_PER_TICK", 1)
     server, other = Expiring(), r.table("other")

@@ -316,6 +316,14 @@ def test_overloaded_log_is_retried(shop):
 
 
 @pytest.mark.slow
+def test_progress_of_a_dry_run_says_that_it_is_a_preview(shop, monkeypatch):
+    phases, set_row = set(), Job.row.fset
+    monkeypatch.setattr(Job, "row", Job.row.setter(lambda job, row: (set_row(job, row), phases.add(row.phase))))
+    undo(shop, shop.wrong, dry_run=True)
+    assert phases & {"previewing", "undoing"} == {"previewing"}
+
+
+@pytest.mark.slow
 def test_progress_and_yielding(shop, monkeypatch):
     """Both happen every few rows, regardless of the size of an entry."""
     monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 1)
