@@ -98,6 +98,7 @@ class FakeMember(FakeServer):
         folder = DataDirectory(path / member.name)
         folder.join(member.cluster_id, member.member_id, member.name, b"secret", {})
         super().__init__(path, monkeypatch, folder, lambda machine, store: SharedLog(machine, store, self.raft.core))
+        self._uuids += 1_000_000 * (member.member_id - 1)  # so that two leaders never give tables the same UUID
         me = LocalMember(member.cluster_id, member.member_id, member.server_id, member.name, member.address, "1.0", {})
         self.cluster = Cluster(
             me,
