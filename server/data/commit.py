@@ -41,14 +41,16 @@ class Submit(Protocol):
     """Proposes effects that insert `new` rows. `is_last` says that their query writes nothing more."""
 
     def __call__(
-        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, is_last: bool
+        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, is_last: bool
     ) -> Subscribe | None: ...
 
 
 class SubmitAlone(Protocol):
     """Proposes effects as an entry of their own. `unpacked` has them in the form that is applied."""
 
-    def __call__(self, effects: list[Effect], query: WritingQuery, unpacked: list[Effect] | None, /) -> Subscribe: ...
+    def __call__(
+        self, effects: list[Effect], query: WritingQuery | None, unpacked: list[Effect] | None, /
+    ) -> Subscribe: ...
 
 
 def refuse_row_effects(effects: Iterable[Effect]) -> None:
@@ -86,8 +88,10 @@ class CommitGate:
         self._submit_alone = submit_alone
         self._open: GatedBatch | None = None  # the only batch whose checks still hold
 
-    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> GatedBatch:
-        """See `Data.writing`."""
+    def writing(
+        self, table_id: int, query: WritingQuery | None, prepare: Callable[[], object] | None = None
+    ) -> GatedBatch:
+        """See `Data.writing`. Without a query, the log records no origin for the rows."""
         table = self._catalog.tables.get(table_id)
         if prepare is not None or self._reserved or (table is not None and not self._is_unconstrained(table.options)):
             self._wait(table_id, prepare)
@@ -169,7 +173,7 @@ class CommitGate:
         return self._submit_counted(self._with_job(effects, job), durability, query, new, is_last=True)
 
     def _submit_counted(
-        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, *, is_last: bool
+        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, *, is_last: bool
     ) -> Subscribe | None:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
         # Counting needs the table's size before the write, and recording needs the query's ID, which is its log index.
@@ -197,7 +201,7 @@ class GatedBatch(RowBatch):
 
     __slots__ = ("_gate", "_query", "_unpacked")
 
-    def __init__(self, gate: CommitGate, table_id: int, check: RowCheck | None, query: WritingQuery) -> None:
+    def __init__(self, gate: CommitGate, table_id: int, check: RowCheck | None, query: WritingQuery | None) -> None:
         super().__init__(table_id, check)
         self._gate = gate
         self._query = query
@@ -234,7 +238,7 @@ class GatedBatch(RowBatch):
         effects = self.effects
         # Inserts destroy nothing, and neither does a query of one row. But a single row counts if its query has written
         # before (`entry`), since it may be the last one of a `delete()` that empties the table.
-        if len(effects) > self.new and (len(effects) > 1 or self._query.entry):
+        if len(effects) > self.new and (len(effects) > 1 or (self._query and self._query.entry)):
             return gate._submit_counted(effects, durability, self._query, self.new, is_last=True)
         return gate._submit(effects, durability, self._query, self.new, is_last=True) if effects else None
 

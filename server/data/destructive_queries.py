@@ -134,7 +134,7 @@ class DestructiveQueries:
         self._runs, self._unplaced, self._inherited = WriteRuns(), [], None
         self.running.forget()
 
-    def count_rows(self, query: WritingQuery, effects: Sequence[RawEffect]) -> bool:
+    def count_rows(self, query: WritingQuery | None, effects: Sequence[RawEffect]) -> bool:
         """Counts effects that change or delete existing rows. Returns whether `record` must follow their proposal."""
         if not isinstance(query, ClientQuery):
             return False
@@ -154,7 +154,7 @@ class DestructiveQueries:
                 self._counted_index, matters = self.newest_index(), True
         return matters
 
-    def record(self, query: WritingQuery, *, is_last: bool) -> None:
+    def record(self, query: WritingQuery | None, *, is_last: bool) -> None:
         """Adds the counted rows to their runs once they have been proposed, and makes findings of destructive runs."""
         assert isinstance(query, ClientQuery)
         if self._unplaced:

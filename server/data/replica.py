@@ -279,7 +279,7 @@ class Replica:
     # -- the path of a write
 
     def _submit(
-        self, effects: list[Effect], durability: str, query: WritingQuery, new: int, is_last: bool
+        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, is_last: bool
     ) -> Subscribe | None:
         """Appends rows that have passed the commit gate to the log. Returns how to wait for them, if the query must.
 
@@ -302,8 +302,13 @@ class Replica:
 
         # Hard writes of one row share an entry, unless something could refuse them. A batch fails as a whole, whereas
         # a nearly full disk must refuse A's insert and still accept B's delete.
-        is_single = durability == "hard" and len(effects) == 1 and effects[0][0] in SingleRowEffect.kinds
-        if is_single and self.admission.is_open and self._log.accepts_proposals:
+        if (
+            durability == "hard"
+            and len(effects) == 1
+            and effects[0][0] in SingleRowEffect.kinds
+            and self.admission.is_open
+            and self._log.accepts_proposals
+        ):
             return self._add_to_batch(effects[0], query, new, may_write_more=not is_last)
 
         position = self._propose(effects, query, new, may_write_more=not is_last)
@@ -312,7 +317,7 @@ class Replica:
         return partial(self._log.when_applied, *position)
 
     def _acknowledge_soft(
-        self, position: tuple[int, int], effects: list[Effect], query: WritingQuery, is_last: bool
+        self, position: tuple[int, int], effects: list[Effect], query: WritingQuery | None, is_last: bool
     ) -> Subscribe | None:
         """Lets a query continue before its soft write is applied, where that is safe. Later reads wait instead."""
         self.leadership.newest_soft = position
@@ -324,13 +329,15 @@ class Replica:
                 return partial(self._log.when_applied, *position)
             return None
         # With several voters, an election can lose an uncommitted entry. So the response waits for all of the query's.
-        if is_last and query.uncommitted is None:
+        if query is None or (is_last and query.uncommitted is None):
             return partial(self._log.when_applied, *position)
         query.uncommitted = query.uncommitted or UncommittedEntries()
         self._log.when_applied(*position, query.uncommitted.add())
         return None
 
-    def _submit_alone(self, effects: list[Effect], query: WritingQuery, unpacked: list[Effect] | None) -> Subscribe:
+    def _submit_alone(
+        self, effects: list[Effect], query: WritingQuery | None, unpacked: list[Effect] | None
+    ) -> Subscribe:
         return partial(self._log.when_applied, *self._propose(effects, query, unpacked=unpacked))
 
     def _propose(
