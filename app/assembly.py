@@ -402,6 +402,7 @@ class Assembly:
             monotonic_seconds,
             compacting,
             is_short=lambda: self.space.is_short,
+            is_cluster_short=context.cluster.is_blocked_by_full_disks,
             free_bytes=lambda: self.space.free_bytes,
             reopen_without=None if self.inherited.is_branch else self.features.integrity.reopen_without,
         )

@@ -275,6 +275,11 @@ class Cluster:
         is_needed = full and self._is_quorum(responsive) and not self._is_quorum(responsive - full)
         return sorted(self._documents[one].name for one in full) if is_needed else []
 
+    def is_blocked_by_full_disks(self) -> bool:
+        """Whether writes are refused because of the disks of other members."""
+        leader = self._member_statuses.of(self.leader_id or 0)
+        return (leader is not None and leader.is_disk_full) or bool(self.full_quorum())
+
     def _is_quorum(self, members: set[int]) -> bool:
         halves = (self.conf.voters, self.conf.voters_outgoing)
         return all(2 * len(members.intersection(voters)) > len(voters) for voters in halves if voters)

@@ -30,6 +30,7 @@ log = logging.getLogger("rewinddb.storage")
 DELAY_S: Final = 5.0  # after a drop, so that the drops of one script share a compaction
 INTERVAL_S: Final = 60.0  # between compactions, each of which also rewrites the neighbors' files
 RETRY_S: Final = 5.0
+RECENT_S: Final = 30.0  # another member may have ended its shortage before this one applies the drop
 ESTIMATE_FACTOR: Final = 1.25  # sampling compresses rows better than the engine does
 URGENT_ROOM_BYTES: Final = 256 << 20  # with less, writes could fill the disk during those waits
 MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
@@ -43,6 +44,7 @@ class DroppedSpaceCollector:
         is_short: Returns whether writes are refused for lack of space.
         free_bytes: Returns the free space, including the reserve.
         reopen_without: Reopens the engine without the files that lie within some ranges. None on a branch.
+        is_cluster_short: Returns whether writes are refused because other members lack space.
 
     Attributes:
         required_bytes: The free space for which a compaction is waiting to end a shortage, or 0.
@@ -56,11 +58,14 @@ class DroppedSpaceCollector:
         is_short: Callable[[], bool] = lambda: False,
         free_bytes: Callable[[], float] = lambda: inf,
         reopen_without: Callable[[Ranges], Awaitable[None]] | None = None,
+        is_cluster_short: Callable[[], bool] = lambda: False,
     ) -> None:
         self._machine = machine
         self._seconds = seconds
         self._in_thread = in_thread
         self._is_short = is_short
+        self._is_cluster_short = is_cluster_short
+        self._cluster_short_s = -inf
         self._free_bytes = free_bytes
         self._reopen_without = reopen_without
         self._engine: RocksEngine | None = None  # the engine whose files were last examined
@@ -75,6 +80,8 @@ class DroppedSpaceCollector:
     def tick(self) -> None:
         machine, now_s = self._machine, self._seconds()
         engine = cast(RocksEngine, machine.engine)
+        if self._is_cluster_short():
+            self._cluster_short_s = now_s
         if self._due_s is None and (machine.dropped or self._dead or engine is not self._engine):
             self._due_s = max(now_s + DELAY_S, self._compacted_s + INTERVAL_S)
         if self._due_s is None or not self._freeing.is_due or machine.has_partial_entry:
@@ -85,7 +92,9 @@ class DroppedSpaceCollector:
             self._due_s = None
             self._find_dead(engine)
             if self._dead:
-                self._ends_shortage |= self._is_short()
+                # A full leader refuses writes just before its followers are full too. If they waited for their own
+                # shortage, they would keep the dropped rows until even less room is left to compact them.
+                self._ends_shortage |= self._is_short() or now_s - self._cluster_short_s < RECENT_S
                 self._freeing.start(self._free, engine)
 
     def _find_dead(self, engine: RocksEngine) -> None:

@@ -20,11 +20,17 @@ class Server:
     def __init__(self, directory):
         self.now_s = 0.0
         self.compactions = 0
-        self.room_bytes, self.is_short = 1 << 40, False
+        self.room_bytes, self.is_short, self.is_cluster_short = 1 << 40, False, False
         settings = replace(SETTINGS, room_bytes=lambda: self.room_bytes)
         self.machine = Machine(RocksEngine(directory, settings), index_function)
         self.log = AppliedLog(self.machine)
-        self.collector = DroppedSpaceCollector(self.machine, lambda: self.now_s, self.in_thread, lambda: self.is_short)
+        self.collector = DroppedSpaceCollector(
+            self.machine,
+            lambda: self.now_s,
+            self.in_thread,
+            lambda: self.is_short,
+            is_cluster_short=lambda: self.is_cluster_short,
+        )
 
     def in_thread(self, work):
         self.compactions += 1
@@ -108,6 +114,17 @@ def test_drop_that_cannot_be_compacted_within_the_free_space_waits_until_the_dis
     server.is_short = True
     server.wait(RETRY_S)
     assert server.compactions == 1
+
+
+@pytest.mark.parametrize(("ago_s", "compactions"), [(1, 1), (INTERVAL_S, 0)])
+def test_nearly_full_member_frees_the_table_whose_drop_ends_the_shortage_of_another(server, ago_s, compactions):
+    server.room_bytes, server.is_cluster_short = server.size // 4, True
+    server.wait(1)
+    server.is_cluster_short = False
+    server.wait(ago_s)
+    server.log.add((Kind.DROP_TABLE, 2))
+    server.wait(DELAY_S)
+    assert server.compactions == compactions
 
 
 def test_drop_is_compacted_if_the_remaining_rows_fit(server):
