@@ -155,7 +155,11 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
             with restored_server(tmp_path / "vault", tmp_path / "restored") as restored:
                 assert stored_orders(restored) == orders
         report = wait_until(lambda: re.search("dropped the table test.events.*", cluster.output()), "the report")[0]
-        assert has_vault or "cannot be repaired" in report
+        if (
+            not has_vault and "cannot be repaired" not in report
+        ):  # index entries can fill a disk and leave the log whole
+            [effect] = done(conn, "restores", undrop="test.events", dry_run=True)["effects"]
+            assert f"with {effect['rows']:,} rows" in report
         for member in members:
             with member.connect() as own:
                 wait_until(lambda: stored_orders(own, read_mode="outdated") == orders, "all orders")
