@@ -235,6 +235,11 @@ class Replica:
         """Whether a running query has written, and may write more."""
         return any(fiber.item is not None for fiber in self.writers)
 
+    def has_unfinished_writes(self) -> bool:
+        """Whether an admitted write is not applied yet, or its query may write more."""
+        is_unapplied = self.leadership.batch is not None or self.leadership.newest[0] > self._log.applied_index
+        return is_unapplied or self.has_active_writers
+
     def _wait_until_readable(self, read_mode: str) -> bool:
         """Waits until the applied state has every hard write that the read must see.
 

@@ -18,6 +18,7 @@ from rewinddb.model.storage_findings import UNREADABLE
 from rewinddb.reql.context.env import Env
 from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.admission import WriteHold
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.check import CheckResult
 from rewinddb.server.integrity.comparison import Comparisons
@@ -36,6 +37,7 @@ from rewinddb.storage.machine import Machine
 log = logging.getLogger("rewinddb.storage")
 
 TABLE: Final = "storage_checks"
+DRAIN_S: Final = 5.0  # how long the writes in progress may delay reopening sound rows
 REOPEN_RETRY_S: Final = 10.0
 
 
@@ -222,11 +224,14 @@ class IntegrityService:
     async def reopen_without(self, dropped: Ranges) -> None:
         """Reopens sound rows without the files within dropped ranges. Raises RewindError or OSError."""
         server, node = self._server, self._server.node
-        if node.is_paused or node.is_installing or self._reopening.is_running or not self._is_running:
-            raise Overloaded("The rows are being replaced.")
+        replica, until_s = server.replica, server.reactor.seconds() + DRAIN_S
+        # A paused node gives up the writes that wait for it, so their clients would get indeterminate errors.
+        async with replica.admission.draining(WriteHold(), server.reactor, until_s, replica.has_unfinished_writes):
+            if node.is_paused or node.is_installing or self._reopening.is_running or not self._is_running:
+                raise Overloaded("The rows are being replaced.")
+            node.pause_applying("This server is reopening its rows, to free the space of dropped tables.")
         before = server.directory.rows
         with self._reopening.running_here():
-            node.pause_applying("This server is reopening its rows, to free the space of dropped tables.")
             try:
                 await node.flusher.flush()
                 if await reopen_rows(server, self._cluster.snapshots, self._ports.open_rows, dropped):
