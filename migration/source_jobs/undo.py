@@ -138,7 +138,7 @@ class SourceUndo:
     async def _log_step(self, step: UndoStep) -> None:
         """Commits the worker's journal rows and progress, after which the worker may continue."""
         job = self._job
-        job.row = replace(job.row, phase="undoing")
+        job.row = replace(job.row, phase="previewing" if job.row.dry_run else "undoing")
         row = replace(step.row, phase=job.row.phase, percent=job.row.percent)
 
         def effects(catalog: Catalog) -> list[Effect]:

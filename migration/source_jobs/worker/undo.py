@@ -82,7 +82,7 @@ def undo_at_source(request: UndoAtSource, pipe: Pipe) -> UndoJob:
         undo = _SourceUndo(request, job, session, pipe)
         for batch in _batches(reader.rows()):
             undo.revert(batch)
-            pipe.step("undoing", undo.job.rows, reader.changes)
+            pipe.step("previewing" if job.dry_run else "undoing", undo.job.rows, reader.changes)
         return undo.finish()
 
 
