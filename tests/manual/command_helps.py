@@ -11,7 +11,8 @@ USUAL_GROUPS = ["connection", "output"]
 USUAL_EXIT_CODES = (
     r"Exit codes: 0 success, 1 failure, 2 usage error(, or the rows were copied [^.]+)?\.( Any .* is a failure\.)?"
 )
-TARGET_FORMS = r":\s+" + r"\s+".join(map(re.escape, RECOVERY_TARGETS.split())) + r"(?:\s+(?=\[))?"
+TARGET_WORDS = [re.escape(word).replace("-", r"-\s*") for word in RECOVERY_TARGETS.split()]  # click wraps at hyphens
+TARGET_FORMS = r":\s+" + r"\s+".join(TARGET_WORDS) + r"(?:\s+(?=\[))?"
 GROUP = re.compile(r"^(\w.*):\n((?:  .*\n?)+)", re.MULTILINE)
 OPTION = re.compile(r"^  -.*(?:\n   .*)*", re.MULTILINE)
 MIN_REPEATED_OPTIONS = 3

@@ -65,7 +65,7 @@ issues:
   backup_vault_exposed: Other accounts can read a vault. The description has the command that fixes it
   backup_vault_not_shared: A member could not write to the vault if it became leader
   backup_vault_of_other_cluster: "This cluster has no vault, and another cluster's vault was refused within the last hour.
-    [Your data may be there](disaster-recovery.md#all-disks-are-lost)"
+    [Your data may be there](disaster-recovery.md#rebuild-from-the-vault)"
   backup_not_set_up: A vault or schedule [in the settings file](backup.md#in-the-settings-file) could not be added. The leader keeps trying
   backup_settings_differ: A vault or schedule differs from a server's settings file. Correct the file, or run the command that the issue names. Critical if that leaves a vault unencrypted
   bootstrap_vault_unused: "`bootstrap.vault` is not one of the cluster's vaults. [Your data may be there](disaster-recovery.md#rebuild-from-the-vault). Critical if the `bootstrap` settings would not recover the cluster's backups"

@@ -189,8 +189,8 @@ def issues():
         "Issue types",
         "the source and tests/manual/descriptions.yaml",
         """An issue is a row of `rethinkdb.current_issues`, with the fields `id`, `type`, `critical`, `description` and
-        `info`. All cluster members report the same issues. `rewinddb status` lists them and exits with 1 if one is
-        critical, and [alerts](monitoring.md#alerts) send notifications about them.""",
+        `info`. All cluster members report the same issues. [`rewinddb status`](monitoring.md) lists them, and
+        [alerts](monitoring.md#alerts) send notifications about them.""",
         *tables_by_kind(["Type", "Meaning"], rows),
     )
 
