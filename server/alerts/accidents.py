@@ -40,6 +40,7 @@ MAX_REMEMBERED: Final = 1000  # runs that may still go on
 MAX_LISTED: Final = 10
 GOES_ON: Final = "The queries are still going on. Stop them, and use the command in the last report, which follows."
 HAS_ENDED: Final = "The queries have ended, and this report replaces the earlier one."
+LEADER_CHANGED: Final = "The leader has changed, so the repair covers all queries of that text until this report."
 EVENT: Final = "destructive query"  # in the event log
 NO_REPAIR: Final = "No checkpoint or backup reaches back that far, so it cannot be repaired from the history."
 
@@ -156,9 +157,10 @@ class AccidentReporter:
 
     def _new_report(self, found: DestructiveQuery, *, goes_on: bool) -> _Report | None:
         """Returns None if an earlier report has said the same."""
-        selection = QueryId.parse(found.selection or found.query)
+        selection, doubt = QueryId.parse(found.selection or found.query), []
         if selection.last and found.key not in self._own:  # a former leader may have recorded only some of the queries
             selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
+            found, doubt = replace(found, is_final=False), [LEADER_CHANGED]
         ids = " ".join([str(selection), *found.last_batches])
         earlier = self._reported.pop(found.key, "" if found.is_reported else None)
         is_repeated = earlier == ids or (goes_on and earlier == "")
@@ -174,7 +176,7 @@ class AccidentReporter:
         else:
             advice = f"To preview the repair, run `rewinddb undo {ids} --dry-run`."
         state = [GOES_ON] if goes_on else [HAS_ENDED] * (earlier is not None)
-        return _Report(found, " ".join([f"{_summary(found, goes_on=goes_on)}.", *state, advice]))
+        return _Report(found, " ".join([f"{_summary(found, goes_on=goes_on)}.", *state, *doubt, advice]))
 
 
 def _largest(reports: Sequence[_Report]) -> list[_Report]:

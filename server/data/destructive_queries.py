@@ -43,7 +43,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         shape: A digest of the user, the text and the object's name, in which all numbers count as equal.
         total_rows: The rows that the object had before.
         action: `dropped`, `deleted`, `changed`, or `deleted or changed`.
-        is_final: The queries so far are known to write no more.
+        is_final: The queries so far are known to write no more, and all their rows were counted.
         is_reported: An earlier state of the run has been reported.
         selection: The ID that covers the `queries` of the run. Release 0.8.0 has no runs, and leaves it empty.
         last_batches: The IDs of the queries that ended the run with another text, which `selection` does not cover.
@@ -245,7 +245,8 @@ class DestructiveQueries:
         run = WriteRun(key, name, tally.total_rows, now_ms, query_id, query_id, is_worth_keeping)
         for found in list(self._inherited_runs().values()):
             is_same_table = found.name == name and QueryId.parse(found.selection).tables in ((), key[2:])
-            if (found.user, found.text) == (user, query.text) and is_same_table and not found.is_emptied:
+            is_exhausted = found.is_emptied and found.rows == found.total_rows
+            if (found.user, found.text) == (user, query.text) and is_same_table and not is_exhausted:
                 del self._inherited_runs()[found.key]
                 _resume(run, found)
         return run
@@ -319,7 +320,7 @@ def _finding(run: WriteRun) -> DestructiveQuery:
         total_rows=run.total_rows,
         rows=run.rows,
         action=" or ".join(actions),
-        is_final=not run.unfinished,
+        is_final=not (run.unfinished or run.is_resumed),
         selection=str(run.selection),
         last_batches=[str(query_id) for query_id, _ in run.last_batches.values()],
         queries=run.queries + len(run.last_batches),

@@ -71,6 +71,7 @@ class WriteRun:
     written_bytes: int = 0
     keys: set[int] = field(default_factory=set)
     is_emptied: bool = False
+    has_left_rows: bool = True  # that its newest query found in the table
     is_resumed: bool = False  # from a former leader, which may have seen further addresses
     stored_rows: int = 0  # its rows when it was last stored for the next leader
     recorded: tuple[int, int] = (0, 0)  # its rows and queries in the newest finding that was proposed at once
@@ -95,19 +96,28 @@ class WriteRun:
     def is_batched(self) -> bool:
         return self.queries > 1 or ".limit(" in self.key[1]
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether nothing is left for another batch.
+
+        A table counts as emptied a little early. With 1,010 rows, `limit(1000).delete()` does that, and yet the next
+        batch deletes ten rows that the repair must include.
+        """
+        return self.is_emptied and not (self.is_batched and self.has_left_rows)
+
     def is_active(self, now_ms: int) -> bool:
         return 0 <= now_ms - self.last_ms < self.pause_ms
 
     def is_continued_by(self, tally: Tally, now_ms: int) -> bool:
         """A longer pause is allowed while the table shrinks, since each batch may take long to find its rows."""
-        is_draining = 0 < 0.9 * self.deleted <= self.total_rows - tally.total_rows and not self.is_emptied
+        is_draining = 0 < 0.9 * self.deleted <= self.total_rows - tally.total_rows and not self.is_exhausted
         is_draining &= self.is_batched or self.deleted < MAX_BATCH_SHARE * self.total_rows
         is_close = self.is_active(now_ms) or (is_draining and 0 <= now_ms - self.last_ms < MAX_PAUSE_MS)
         return is_close and now_ms - self.time_ms < MAX_RUN_MS
 
     def ends_with(self, tally: Tally, address: str) -> bool:
         """Whether a small query is the last batch of a script, rather than ordinary work with the same text."""
-        is_open = not self.is_emptied and address in self.addresses and address not in self.remainders
+        is_open = not self.is_exhausted and address in self.addresses and address not in self.remainders
         return is_open and (self.is_batched or tally.is_emptying)
 
 
@@ -238,6 +248,7 @@ class WriteRuns(dict[RunKey, WriteRun]):
         run.changed += tally.changed
         run.written_bytes += tally.written_bytes
         run.is_emptied |= tally.is_emptying
+        run.has_left_rows = tally.all_deleted < tally.total_rows
         tally.all_distinct += len(tally.keys)
         tally.deleted, tally.changed, tally.written_bytes, tally.keys = 0, 0, 0, set()
 

@@ -159,6 +159,27 @@ def test_batches_are_one_accident_with_their_remainder(small, rows, pause_s):
     assert small.rows(TABLE) == model
 
 
+@pytest.mark.parametrize(("rows", "pause_s"), [(101, 0), (201, 0), (201, 8)])
+def test_last_batch_follows_one_that_has_nearly_emptied_the_table(small, rows, pause_s):
+    small.fill("t", rows)
+    while small.ask(TABLE.limit(100).delete())["deleted"]:
+        small.members.leader.pass_time(pause_s)
+    small.members.leader.pass_time(30 * (pause_s > 5))
+    small.repair(small.reports()[-1:])
+    assert small.ask(TABLE.count()) == rows
+
+
+def test_report_of_a_former_leaders_run_admits_that_its_end_is_unknown(small):
+    small.fill("t", 40)
+    for _ in range(4):
+        small.ask(TABLE.limit(6).delete())
+    small.members.let_lead("beta")
+    [report] = small.reports()
+    assert "at least" in report and "The leader has changed" in report
+    small.repair([report])
+    assert small.ask(TABLE.count()) == 40
+
+
 @pytest.mark.parametrize("rows", [61, 63])
 def test_batches_of_keys_are_one_accident_with_their_remainder(small, rows):
     small.fill("t", rows)
