@@ -34,7 +34,7 @@ def complete_commands(message: str) -> str:
 
     def complete(found: re.Match[str]) -> str:
         names_vault = "--vault " in found[0]
-        if names_vault and not found[0].startswith("`rewinddb hold --vault "):  # which has a vault's name, not its URL
+        if names_vault and not re.match("`rewinddb (hold|backup) --vault ", found[0]):  # which have a name, not a URL
             return found[0]
         options = [*server, *vault] if found[1] in _ON_VAULT and not names_vault else server
         return f"{found[0][:-1]} {shlex.join(options)}`" if options else found[0]

@@ -169,12 +169,14 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     notes = [] if result["since"] is None else [f"Writes before {result['since']} may be missing."]
     if unknown := result.get("unknown_origin"):
         notes.append(f"Not shown: {plural(unknown, 'write')} of unknown origin. Omit the user and address to see all.")
+    if is_restricted := result.get("restricted"):
+        notes.append("Not shown: writes to tables on which this user lacks `read` or `history`.")
     if jobs := result.get("jobs"):
         counts = ", ".join(f"{count:,} in {table}" for table, count in sorted(jobs.items()))
         notes.insert(0, f"Records of jobs: {counts}. --each lists them.")
     if not queries:
         nothing = "No row was written." if jobs else "Nothing was written."
-        return ["No write is known to match." if unknown else nothing, *wrap_prose(notes, width)]
+        return ["No write is known to match." if unknown or is_restricted else nothing, *wrap_prose(notes, width)]
     columns = ("QUERY", _time_heading(queries), "WHO", "ROWS", "WHAT")
     cells = list(map(_query_cells, queries))
     header, *rows = format_table(columns, cells)

@@ -37,7 +37,7 @@ from rewinddb.backup.recovery.queries.write_search import (
 )
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
-from rewinddb.backup.service.table_successors import readable_uuids, uuids_named, viewer_of
+from rewinddb.backup.service.table_successors import readable_uuids, successors, uuids_named, viewer_of
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -104,7 +104,9 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         report: WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
         unknown = _unknown_names(catalog, writes_filter, report)
-        return replace(report, writes=rows, unknown=unknown or UNSET)
+        return replace(
+            report, writes=rows, unknown=unknown or UNSET, restricted=_is_restricted(catalog, writes_filter) or UNSET
+        )
 
     def vault_contents(env: Env, key: Any) -> object:
         if (work := reader.list_vault(key)) is None:
@@ -120,6 +122,15 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         computed_table("activity", with_progress(activity)),
         computed_table("writes", with_progress(writes), is_open=True),
     ]
+
+
+def _is_restricted(catalog: Catalog, writes_filter: WritesFilter) -> bool:
+    """Whether the user may not see the writes to some selected table. It reveals nothing about those writes."""
+    if writes_filter.readable is None:
+        return False
+    return not writes_filter.readable.issuperset(
+        writes_filter.table_uuids if writes_filter.tables else successors(catalog)
+    )
 
 
 def _viewer(env: Env) -> Viewer | None:

@@ -106,6 +106,13 @@ def test_writes_states_its_period_and_counts_jobs(shop):
     assert "earlier --since" in shop.admin("writes", "--by", shop.name).stdout
 
 
+def test_writes_does_not_take_a_denial_for_no_writes(shop, conn):
+    assert "Not shown" not in shop.reader("writes", f"{shop.name}.items").stdout
+    shop.db.table("items").grant(shop.name, {"history": False}).run(conn)
+    denied = shop.reader("writes", f"{shop.name}.items").stdout
+    assert "lacks `read` or `history`" in denied and "Nothing was written" not in denied
+
+
 def test_errors_name_the_database_of_a_table(shop, conn, tmp_path):
     shop.db.table_create("carts").run(conn)
     for words in (

@@ -6,6 +6,7 @@ The record is a file in the converted directory. It has the counter and checksum
 from __future__ import annotations
 
 import shlex
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -65,7 +66,8 @@ def check_unchanged(directory: Path, converted: Path) -> None:
             "Delete it if RethinkDB has not run since the conversion.",
         ) from error
     if any(record.commits.get(name) != commit for name, commit in read_commits(directory).items()):
-        ours, aside = shlex.quote(str(converted)), shlex.quote(f"{converted}.old")
+        names = (f"{converted}.old{number or ''}" for number in count())  # an earlier return may have left one
+        ours, aside = shlex.quote(str(converted)), shlex.quote(next(one for one in names if not Path(one).exists()))
         raise Diverged(
             f"RethinkDB's files in {directory} have changed since they were converted at {record.converted}, so each "
             "side may have writes that the other lacks.",

@@ -99,7 +99,9 @@ def _password_notice(destination: DriverSession, user: Row, theirs: Row | None, 
     name, has_password = user["id"], theirs is not None and theirs["password"]
     if not user["password"]:
         return f"The user `{name}` has a password only at the destination, and keeps it." if has_password else ""
-    if not has_password:
+    if theirs is not None and not has_password:
+        return f"Anybody can log in as `{name}` at the destination. Set its password there, which cannot be copied."
+    if theirs is None:
         return f"The password of `{name}` cannot be copied. Set it at the destination."
     # Setting a password draws a new salt, and a conversion copies it. Equal salts thus mean an unchanged password.
     try:
@@ -107,7 +109,7 @@ def _password_notice(destination: DriverSession, user: Row, theirs: Row | None, 
             return ""
     except ToolFailed as error:
         return f"The password of `{name}` was not compared: {error}"
-    return f"The password of `{name}` was set separately on each side. If they differ, set it at the destination."
+    return f"The password of `{name}` was set separately on each side. Make sure that it works at the destination."
 
 
 def _supported_grants(grants: Grants, scopes: set[str], *, has_extensions: bool) -> tuple[Grants, list[str]]:

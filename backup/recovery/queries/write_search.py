@@ -174,6 +174,7 @@ class WritesReport(Struct, frozen=True):
     unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
     unknown_origin: int | UnsetType = UNSET  # omitted row writes that may be of the requested user or address
     jobs: dict[str, int] | UnsetType = UNSET  # the changes that were only counted, by system table
+    restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):

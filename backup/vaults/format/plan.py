@@ -179,7 +179,7 @@ def _choose_base(images: Sequence[BaseState], stop: StopPoint) -> BaseState:
             "The vault holds no base backup of the whole server or of all requested tables.",
             "Take one with `rewinddb backup`.",
         )
-    oldest = min(images, key=lambda image: image.log_index)
+    oldest = min(images, key=lambda image: (not image.knows_tables, image.log_index))
     raise NoBaseImage(
         f"The oldest base backup is at log index {oldest.log_index}, which is after the recovery target. "
         f"The earliest restorable time is {format_time(oldest.time_ms)}.",

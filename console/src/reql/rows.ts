@@ -1163,6 +1163,7 @@ export interface WritesReport {
   unknown?: string[];
   unknown_origin?: number;
   jobs?: Record<string, number>;
+  restricted?: boolean;
 }
 
 export interface WrittenValue {

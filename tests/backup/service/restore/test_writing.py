@@ -187,7 +187,16 @@ class Restoring(TableRestore):
                 raise UnfitArchive("a block is damaged")
             return next(chunks, None)
 
-        super().__init__(data, data, targets=targets, take=take, job=job or Job(replace), on_rows=on_rows, query=QUERY)
+        super().__init__(
+            data,
+            data,
+            targets=targets,
+            take=take,
+            job=job or Job(replace),
+            on_rows=on_rows,
+            query=QUERY,
+            is_damaged=lambda: False,
+        )
 
     def run(self) -> tuple[int, int]:
         written = self.write()
