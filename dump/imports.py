@@ -97,7 +97,6 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             _load(options, files, tables, bar, note)
             check_counts(session, list(tables.values()))
             created.all_rows_loaded = True
-            report_replaced_rows(tables.values(), notify)
             summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
             if options.with_indexes:
                 summary.indexes = restore_indexes(session, plans, version, warn, bar)
@@ -107,6 +106,7 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             summary.hooks = len(restore_write_rules(session, plans, version, warn))
     finally:
         session.close()
+    report_replaced_rows(tables.values(), notify)
     summary.seconds = time.monotonic() - started_s
     return summary
 
