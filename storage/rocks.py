@@ -83,7 +83,6 @@ from rewinddb.storage.manifest import CURRENT, is_complete
 from rewinddb.storage.prefetch import VERSION_PROPERTY, Prefetcher
 from rewinddb.storage.rocks_options import (
     DEFAULT_SETTINGS,
-    MAX_MANIFEST_BYTES,
     MAX_SKIPS,
     SLOWDOWN_FILES,
     RocksSettings,
@@ -726,14 +725,11 @@ class RocksEngine(RocksReader):
             except Exception as error:
                 raise convert_error(error) from error
 
-    def renew_manifest(self) -> None:
-        """Replaces RocksDB's manifest, which has the first and last key of every file that was ever written. Blocks.
-
-        RocksDB does that only when it opens, or when the manifest exceeds its limit. One huge key makes it do so.
-        """
+    def grow_manifest(self, size: int) -> None:
+        """Adds at least `size` bytes to RocksDB's manifest, by means of a file with a key of that size. Blocks."""
         with self._lock:
             try:
-                self._db.delete(UNUSED_PREFIX + bytes(MAX_MANIFEST_BYTES))
+                self._db.delete(UNUSED_PREFIX + bytes(size))
             except Exception as error:
                 raise convert_error(error) from error
         self.flush()

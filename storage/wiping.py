@@ -23,10 +23,11 @@ from rewinddb.storage.compaction_sizes import Ranges, files_within
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import UNUSED_PREFIX
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.rocks_options import RocksSettings
+from rewinddb.storage.rocks_options import MAX_MANIFEST_BYTES, RocksSettings
 
 INFO_LOGS: Final = "LOG*"  # RocksDB's info logs, which can contain keys
 MANIFEST_POINTER: Final = "CURRENT"  # the file that names the manifest
+RENEWAL_STEPS: Final = 4
 COMPACTION_WAIT_S: Final = 60.0
 DELETION_S: Final = 2.0  # a compaction's inputs are deleted in the background
 POLL_S: Final = 0.1
@@ -50,13 +51,24 @@ def wipe_deleted(engine: RocksEngine, ranges: Ranges, spare: SpareBytes) -> None
     engine.flush()
     _require_room(engine, rewrite_bytes(engine.files(), ranges), spare)
     _rewrite(engine, ranges)
-    pointer = engine.directory / MANIFEST_POINTER
-    manifest = pointer.read_text()
-    engine.renew_manifest()
-    if pointer.read_text() == manifest:
-        raise NotRewritten(engine.directory, manifest.strip())
+    _renew_manifest(engine)
     for path in engine.directory.glob(INFO_LOGS):
         os.truncate(path, 0)  # the engine keeps the newest one open
+
+
+def _renew_manifest(engine: RocksEngine) -> None:
+    """Replaces RocksDB's manifest, which has the first and last key of every file that was ever written.
+
+    RocksDB does that only when it opens, or when the manifest exceeds its limit. One key of that size would suffice,
+    but the disk would briefly hold it ten times: in its file's data and index, and in the records of two manifests.
+    """
+    pointer = engine.directory / MANIFEST_POINTER
+    manifest = pointer.read_text()
+    for _ in range(RENEWAL_STEPS + 1):  # RocksDB checks the limit before a write
+        engine.grow_manifest(MAX_MANIFEST_BYTES // RENEWAL_STEPS)
+        if pointer.read_text() != manifest:
+            return
+    raise NotRewritten(engine.directory, manifest.strip())
 
 
 def rewrite_bytes(files: Collection[StoredFile], ranges: Ranges) -> int:

@@ -1,9 +1,12 @@
 """The wiping engine leaves no deleted or overwritten data in its files."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
+from rewinddb.backup.service.erasure.local_purge import RENEWAL_BYTES
 from rewinddb.model.errors import DiskFull
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.wiping import NotRewritten, WipingEngine, wipe_deleted
@@ -99,6 +102,18 @@ def test_file_that_only_spans_a_range_is_no_failure(engine):
     engine.put({b"a": b"first", b"z": b"last"})
     wipe_deleted(engine, [(b"b", b"c"), (b"r010a", b"r010b")], plenty)
     assert dict(scan(engine, b"r", b"s")) == VALUES
+
+
+@pytest.mark.slow
+def test_new_manifest_fits_into_the_space_that_a_purge_plans_for(engine):
+    peak_bytes = 0
+    with ThreadPoolExecutor(1) as threads:
+        wiping = threads.submit(wipe_deleted, engine, [(b"r", b"s")], plenty)
+        while not wiping.done():
+            with suppress(FileNotFoundError):
+                peak_bytes = max(peak_bytes, sum(path.stat().st_size for path in engine.directory.iterdir()))
+        wiping.result()
+    assert peak_bytes < RENEWAL_BYTES
 
 
 def files_with(directory, text):

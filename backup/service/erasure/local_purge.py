@@ -39,7 +39,7 @@ from rewinddb.storage.wiping import rewrite_bytes, wipe_deleted
 POLL_S: Final = 0.2
 RELEASE_WAIT_S: Final = 60.0  # for compactions, readers and backups to give up the files that they still hold
 RETRY_S: Final = 1.0
-RENEWAL_BYTES: Final = 6 * MAX_MANIFEST_BYTES  # a new manifest briefly takes this much, whatever the size of the rows
+RENEWAL_BYTES: Final = 6 * MAX_MANIFEST_BYTES  # a new manifest briefly takes up to this, whatever the size of the rows
 NOT_SEARCHED: Final = ("branches", "superseded-")  # directories with other data sets
 
 
