@@ -43,14 +43,14 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
     assert "All good" not in headline and "were lost now" not in headline
     capture(browser, "same-disk")
     show("time", "#main", "50 rows of test.items")
-    show("backups", ".cards", "same disk")
+    assert "everything is kept" in show("backups", ".cards", "same disk")
     capture(browser, "same-disk-vault")
 
     with tempfile.TemporaryDirectory(dir="/dev/shm") as other_file_system:
         add_vault(conn, f"file://{other_file_system}", "other")
         done(conn)
-        show("overview", ".headline", "If the data's disk were lost now.*same machine")
-        assert "same disk" not in status()
+        assert "were lost now" not in show("overview", ".headline", "The vault other is in memory")
+        assert "in memory" in status()
         SYSTEM.table("vaults").filter({"name": "other"}).update({"pause": True}).run(conn)
         show("overview", ".headline", "same disk")
         server.kill()
