@@ -326,7 +326,8 @@ def test_purge_needs_room_for_each_branch(start, config, tmp_path):
         PEOPLE.insert([{"pad": random.Random(at).randbytes(100_000)} for at in range(60)]).run(conn)
         for name in ("first", "second"):
             make(conn, name)
-        disk.fill(leave_bytes=44_000_000)
+        # This spares about 17 MB, between the 8 of one copy and the 25 of three. Compactions move it by up to 5.
+        disk.fill(leave_bytes=39_000_000)
 
         assert "with its 2 branches" in (erase(conn, purge=True, dry_run=True) or "")
 
