@@ -17,7 +17,7 @@ from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
-from rewinddb.cli.table_hints import format_suggestion, tables_meant
+from rewinddb.cli.table_hints import format_suggestion, suggest_tables
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
@@ -54,7 +54,7 @@ class AdminClient:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Adds a suggestion to an error about an unknown table, whichever command has raised it."""
-        if isinstance(error, RewindError) and (tables := tables_meant(error, self.run)):
+        if isinstance(error, RewindError) and (tables := suggest_tables(error, self.run)):
             error.hint = f"{format_suggestion(tables)} {error.hint}".strip()
         self._session.close()
 

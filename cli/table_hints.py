@@ -21,7 +21,7 @@ _UNKNOWN_NAME: Final = re.compile(
 )
 
 
-def tables_meant(error: RewindError, run: Callable[[Any], Any]) -> list[str]:
+def suggest_tables(error: RewindError, run: Callable[[Any], Any]) -> list[str]:
     """Returns as DB.TABLE the other tables that have the name which an error reports as unknown."""
     found = _UNKNOWN_NAME.search(error.message)
     if found is None:

@@ -12,7 +12,7 @@ from rethinkdb.ast import DB, Table
 
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.scripts.parser import SYNTAX_HINT
-from rewinddb.cli.table_hints import format_suggestion, tables_meant
+from rewinddb.cli.table_hints import format_suggestion, suggest_tables
 from rewinddb.model.errors import RewindError
 
 MAX_REPLACEMENTS: Final = 5
@@ -38,7 +38,7 @@ def explaining_errors(session: QuerySession, text: str, use_command: str) -> Ite
     except RewindError as error:
         if SYNTAX_HINT in error.hint:
             error.hint = error.hint.replace(SYNTAX_HINT, dialect_hint(text))
-        elif tables := tables_meant(error, session.list_names):
+        elif tables := suggest_tables(error, session.list_names):
             db, _, table = tables[0].partition(".")
             remedy = f'Write r.db("{db}").table("{table}"), or use `{use_command} {db}`.'
             error.message += f"\n{format_suggestion(tables)} {remedy}"  # below the driver's line of carets
