@@ -17,6 +17,7 @@ from twisted.internet.protocol import Protocol as TwistedProtocol
 from twisted.internet.protocol import connectionDone
 from twisted.python.failure import Failure
 
+from rewinddb.consensus.catch_up_compression import decompress
 from rewinddb.consensus.catch_up_limiter import LatencyTotals
 from rewinddb.consensus.link_protocol import (
     NONCE_BYTES,
@@ -477,6 +478,8 @@ class IncomingConnection(PeerConnection):
             self._links.on_query(self._member_id, payload)
         elif channel is Channel.PING:
             self._send_pong(payload)
+        elif channel is Channel.COMPRESSED_RAFT:
+            self._receive(RAFT_CHANNEL, decompress(payload))
         elif channel is Channel.SNAPSHOT:
             transfer_message = decode_transfer_message(payload)
             message = getattr(transfer_message, "message", None)

@@ -62,6 +62,8 @@ class Channel(IntEnum):
     """Snapshot transfer messages."""
     QUERIES = 5
     """Client queries forwarded between servers; opaque to this module."""
+    COMPRESSED_RAFT = 6
+    """Like RAFT, as a Zstandard frame. Sent only to a peer that announces `catch_up_compression.LINK_FEATURE`."""
 
 
 class LinkRefused(RewindError):

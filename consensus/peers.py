@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from twisted.internet.protocol import Factory
 
+from rewinddb.consensus import catch_up_compression
 from rewinddb.consensus.catch_up_limiter import CatchUpLimiter
 from rewinddb.consensus.connections import (
     QUERY_CHANNEL,
@@ -77,6 +78,7 @@ class PeerLink:
             on_rejected=links.on_snapshot_rejected,
         )
         self._limiter = CatchUpLimiter()
+        self._compressor = catch_up_compression.CatchUpCompressor()
         self._held: deque[Message] = deque()
         """Throttled catch-up messages, and later appends that must stay behind them."""
         self._release_call: Any = None
@@ -160,10 +162,20 @@ class PeerLink:
     def _send(self, message: Message) -> None:
         connection = self.connection
         if connection is None or not connection.send(RAFT_CHANNEL, encode_message(message)):
-            self.status.dropped += 1
-            # The leader sends entries without waiting for replies, and all that follow a lost one will be rejected.
-            if message.kind is Kind.APPEND and message.entries:
-                self.links.unreachable(self.member_id)
+            self._on_dropped(message)
+
+    def _send_held(self, message: Message) -> None:
+        connection = self.connection
+        if connection is None or not connection.has_feature(catch_up_compression.LINK_FEATURE):
+            self._send(message)
+        elif not connection.send(*self._compressor.frame(encode_message(message), self.links.reactor.seconds())):
+            self._on_dropped(message)
+
+    def _on_dropped(self, message: Message) -> None:
+        self.status.dropped += 1
+        # The leader sends entries without waiting for replies, and all that follow a lost one will be rejected.
+        if message.kind is Kind.APPEND and message.entries:
+            self.links.unreachable(self.member_id)
 
     def _release(self) -> None:
         """Sends as many held messages as the rate limit allows, and schedules the rest."""
@@ -179,7 +191,7 @@ class PeerLink:
             if message.entries:
                 self._limiter.adjust(message.entries[-1].index, message.commit, self.links.reactor.seconds())
                 self._sent(entries_bytes(message.entries))
-            self._send(message)
+            self._send_held(message)
 
     def _release_again(self) -> None:
         self._release_call = None

@@ -11,7 +11,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from itertools import count
-from secrets import token_hex
+from secrets import token_urlsafe
 from typing import Any, Final
 
 from rethinkdb import r
@@ -36,6 +36,7 @@ POLL_S: Final = 0.002
 LINK_BYTES_PER_S: Final = 12e6
 WRITE_SHARE: Final = 0.75
 ROW_BYTES: Final = 100_000
+TEXTS: Final = 32  # so many that no message has one twice
 
 
 def measure_memory(table: BuiltTable) -> None:
@@ -148,11 +149,11 @@ def _count_snapshots(server: MeasuredServer) -> int:
 
 
 def _write(server: MeasuredServer, is_over: threading.Event) -> float:
-    """Returns the bytes per second that it achieved."""
-    began_s, texts = time.monotonic(), [token_hex(ROW_BYTES // 2) for _ in range(2)]
+    """Writes random text, which compression shrinks by only a quarter. Returns the achieved bytes per second."""
+    began_s, texts = time.monotonic(), [token_urlsafe(ROW_BYTES * 3 // 4) for _ in range(TEXTS)]
     with server.process.connect() as conn:
         for number in count(1):
-            OTHER.get(1).replace({"id": 1, "n": number, "text": texts[number % 2]}, durability="soft").run(conn)
+            OTHER.get(1).replace({"id": 1, "n": number, "text": texts[number % TEXTS]}, durability="soft").run(conn)
             if is_over.wait(began_s + number * ROW_BYTES / (WRITE_SHARE * LINK_BYTES_PER_S) - time.monotonic()):
                 break
     return number * ROW_BYTES / (time.monotonic() - began_s)

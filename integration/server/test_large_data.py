@@ -4,7 +4,7 @@ import os
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from secrets import token_hex
+from secrets import token_hex, token_urlsafe
 from threading import Event
 
 import pytest
@@ -84,7 +84,7 @@ def test_new_member_needs_one_snapshot_although_its_check_and_its_backlog_outlas
         def write():
             with leader.connect() as own:
                 while not is_over.wait(0.05):
-                    OTHER.insert({"id": 0, "text": token_hex(25_000)}, conflict="replace").run(own)
+                    OTHER.insert({"id": 0, "text": token_urlsafe(45_000)}, conflict="replace").run(own)
 
         cluster.members.append(new := Member(cluster, "new"))
         with closing(NarrowLink(new.cluster_port, 2e6)) as link, ThreadPoolExecutor() as threads:

@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.conf.settings import Cluster as ClusterSettings
 from rewinddb.conf.settings import Settings
+from rewinddb.consensus import catch_up_compression
 from rewinddb.consensus.core import RaftConfig
 from rewinddb.consensus.link_protocol import LinkIdentity
 from rewinddb.consensus.logstore import LogStore, SegmentRetainer
@@ -90,6 +91,7 @@ LINK_FEATURES: Final = (
     FORMAT,
     CHECKS_LOGINS,
     CHECKS_CHAINS,
+    catch_up_compression.LINK_FEATURE,
     CHECKS_STORAGE,
     departure.LINK_FEATURE,
     follower_feeds.LINK_FEATURE,

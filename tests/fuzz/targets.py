@@ -361,7 +361,7 @@ def row_keys(directory):
 
 @target
 def cluster_messages(directory):
-    from rewinddb.consensus import messages
+    from rewinddb.consensus import catch_up_compression, messages
     from rewinddb.consensus.link_protocol import Channel, FrameCodec
     from rewinddb.consensus.snapshot_transfer import SnapshotOffer, decode_transfer_message, encode_transfer_message
 
@@ -369,6 +369,7 @@ def cluster_messages(directory):
     message = messages.Message(next(iter(messages.Kind)), 1, 2, 3, entries=[messages.Entry(1, 1, data=b"data")])
     seeds = [
         frame * 2,
+        catch_up_compression.CatchUpCompressor().frame(bytes(5000), 0.0)[1],
         messages.encode_message(message),
         messages.encode_conf_state(messages.ConfState(voters=(1, 2))),
         messages.encode_conf_change(messages.ConfChange(context=b"a:1")),
@@ -376,6 +377,7 @@ def cluster_messages(directory):
     ]
     parsers = [
         lambda data: list(FrameCodec().feed(data)),
+        catch_up_compression.decompress,
         messages.decode_message,
         messages.decode_conf_change,
         messages.decode_conf_state,

@@ -1,4 +1,7 @@
-"""A link that carries a limited rate towards a local port, shared by all of its connections."""
+"""A link that carries a limited rate towards a local port, shared by all of its connections.
+
+The responses are limited only if the link `is_symmetric`.
+"""
 
 import socket
 import threading
@@ -9,7 +12,8 @@ MAX_BURST_S = 0.5
 
 
 class NarrowLink:
-    def __init__(self, port, bytes_per_s):
+    def __init__(self, port, bytes_per_s, is_symmetric=False):
+        self._is_symmetric = is_symmetric
         self._target, self._bytes_per_s, self._free_s = port, bytes_per_s, 0.0
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
@@ -27,7 +31,7 @@ class NarrowLink:
 
     def _serve(self, near):
         with suppress(OSError), near, socket.create_connection(("127.0.0.1", self._target)) as far:
-            back = threading.Thread(target=self._carry, args=(far, near), kwargs={"is_limited": False}, daemon=True)
+            back = threading.Thread(target=self._carry, args=(far, near, self._is_symmetric), daemon=True)
             back.start()
             self._carry(near, far, is_limited=True)
             back.join()

@@ -1,0 +1,48 @@
+"""Compresses the log that a lagging member receives, so that it gains on the writes even over a nearly full link.
+
+A member works off its backlog with what the writes leave of its link. If they take 95 %, each minute of backlog takes
+19 minutes. With entries of half the size, it takes less than one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import zstandard
+
+from rewinddb.consensus.link_protocol import Channel, LinkBroken
+
+LINK_FEATURE: Final = "compressed catch-up"
+LEVEL: Final = 1
+MIN_MESSAGE_BYTES: Final = 4 << 10
+MAX_MESSAGE_BYTES: Final = 2 << 20  # a larger one would hold the main thread for more than about 10 ms
+MAX_BYTES_PER_S: Final = 16 << 20
+"""The rest is sent uncompressed. On a fast link, compression would take more of the main thread than sending does."""
+
+
+class CatchUpCompressor:
+    """Compresses the Raft messages for one member, within a budget for each second."""
+
+    def __init__(self) -> None:
+        self._second = 0
+        self._spent_bytes = 0
+
+    def frame(self, message: bytes, now_s: float) -> tuple[Channel, bytes]:
+        """Returns the channel and the payload with which to send an encoded message."""
+        if int(now_s) != self._second:
+            self._second, self._spent_bytes = int(now_s), 0
+        if self._spent_bytes < MAX_BYTES_PER_S and MIN_MESSAGE_BYTES <= len(message) <= MAX_MESSAGE_BYTES:
+            self._spent_bytes += len(message)
+            if len(compressed := zstandard.compress(message, LEVEL)) < len(message):
+                return Channel.COMPRESSED_RAFT, compressed
+        return Channel.RAFT, message
+
+
+def decompress(payload: bytes) -> bytes:
+    """Returns the encoded message in a frame of `Channel.COMPRESSED_RAFT`. Raises `LinkBroken`."""
+    try:
+        if not 0 < (size := zstandard.frame_content_size(payload)) <= MAX_MESSAGE_BYTES:
+            raise LinkBroken(f"Received a compressed message of {size} bytes; the limit is {MAX_MESSAGE_BYTES}.")
+        return zstandard.decompress(payload)
+    except zstandard.ZstdError as error:
+        raise LinkBroken(f"Received a message that cannot be decompressed: {error}.") from error
