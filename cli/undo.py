@@ -70,7 +70,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
     """Revert what queries wrote, and keep what others changed since.
 
     `rewinddb writes` lists the query IDs. An undo is itself a query, and can be undone. Running it twice is safe.
-    Through the proxy of a RethinkDB cluster, give only --table and --since, and optionally --until.
+    Through the proxy of a RethinkDB cluster, select the writes with one --table and --since instead of QUERY.
     """
     request = without_none(
         {

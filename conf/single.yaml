@@ -16,8 +16,8 @@ server:
   expect_data: false
   # How long running queries may continue after SIGTERM before they are cancelled.
   shutdown_timeout_ms: 10_000
-  # The number of reader processes, which serve reads on the driver port (docs/sizing.md). `auto`: one
-  # per additional core, as far as memory allows, started once reads have kept the server busy for a few seconds.
+  # The number of reader processes, which serve reads on the driver port, or `auto` to start them under load
+  # (docs/sizing.md#readers).
   readers: auto
 
 # The port for client drivers. Port 0 selects any free port.
@@ -31,8 +31,7 @@ driver:
     certificate_file: ""
     key_file: ""
     ca_file: ""
-  # Proxy mode (docs/proxy-mode.md): client connections are relayed to a RethinkDB cluster. This server
-  # answers only time-travel queries and queries on its own system tables, such as `backups`.
+  # Proxy mode (docs/proxy-mode.md): client connections are relayed to a RethinkDB cluster.
   upstream:
     # The cluster's servers as host or host:port, separated by commas. Empty: proxy mode is off.
     servers: ""
@@ -59,9 +58,8 @@ cluster:
   peers: []
   secret_file: ""
   # Turns the data directory into a new single-member cluster. Use it for a copy of another server's directory, or for
-  # the last member of a cluster that has permanently lost its quorum. It is ignored if the previous start had it too,
-  # so it can stay in the file. With `peers`, it can be set on all servers and takes effect only if the quorum is lost
-  # (docs/disaster-recovery.md).
+  # the last member of a cluster that has permanently lost its quorum. Remove it afterwards, so that the next recovery
+  # is also your decision (docs/disaster-recovery.md#the-quorum-is-lost).
   as_new_cluster: false
   # With both `peers` and `as_new_cluster`: how long to wait for unresponsive peers before regarding them as lost.
   recovery_wait_ms: 20_000
@@ -103,8 +101,7 @@ storage:
   # How often applied rows are flushed to the storage engine's files. This bounds the log replay after a crash;
   # unflushed rows are safe in the log.
   flush_interval_ms: 60_000
-  # The rate at which the scrub reads all rows, checkpoints and log to find damage, after each start and then daily.
-  # The weekly comparison of the members has the same rate. 0 disables both.
+  # The read rate of the scrub and of the comparison of the members (docs/storage-damage.md). 0 disables both.
   scrub_bytes_per_second: 8_388_608
 
 log:
@@ -121,7 +118,7 @@ log:
 # Local checkpoints, for point-in-time recovery without a vault (docs/point-in-time-recovery.md#without-a-vault). They share files
 # with the live data, so they take space only for what has changed since.
 checkpoints:
-  # The percentage of the disk that checkpoints and their log may use. They shrink when the disk runs low. 0: disabled.
+  # The percentage of the disk that checkpoints and their log may use. 0: disabled.
   disk_percent: 20
   # The maximum retention. Deleted data stays in checkpoints for this long.
   keep_ms: 604_800_000
@@ -150,8 +147,8 @@ limits:
   # The most rows and bytes that an atomic query or an atomic undo may write (docs/atomic-queries.md#limits).
   atomic_rows: 10_000
   atomic_bytes: 16_777_216
-  # How long an attempt of an atomic query may run, and so how long it can delay other writes. Only a third of the
-  # time counts while the server waits or gets no CPU.
+  # How long an attempt of an atomic query may run. Only a third of the time counts while the server waits or gets no
+  # CPU, so the query can delay other writes for up to three times as long.
   atomic_time_ms: 10_000
   # The most rows that a live query may read for one result, and the most bytes in that result
   # (docs/live-queries.md#limits).
@@ -201,7 +198,7 @@ backup:
   # false: this server accepts no vaults or schedules.
   enabled: true
   # The most log retained for required vaults that are not archiving it, and never more than half of the disk space that
-  # is free without the log. Beyond it, the log is released and the vault needs a new base backup.
+  # is free without the log. See docs/vaults.md#when-a-vault-is-unavailable.
   max_log_bytes: 8_589_934_592
   # The rate limit for reading a base backup. 0: no limit.
   max_bytes_per_second: 0
@@ -213,8 +210,8 @@ backup:
   # that check.
   alarm_gap_ms: 60_000
   alarm_age_ms: 172_800_000
-  # Rows of the system tables `vaults` and `backup_schedules`, which the leader creates if they are missing. The file
-  # never changes or deletes a row (docs/backup.md#in-the-settings-file).
+  # Rows of the system tables `vaults` and `backup_schedules`, which the leader creates if they are missing
+  # (docs/backup.md#in-the-settings-file).
   vaults: []
   schedules: []
 
@@ -225,7 +222,7 @@ bootstrap:
   vault: ""
   # A prefix of the cluster ID, needed if the vault holds several clusters and does not show which one is current.
   cluster: ""
-  # The same as a vault's fields of these names (docs/backup.md#vaults). Empty: those of the entry of backup.vaults
+  # The same as a vault's fields of these names (docs/fields.md#vaults). Empty: those of the entry of backup.vaults
   # with this URL.
   key_file: ""
   passphrase_file: ""
@@ -282,9 +279,7 @@ logging:
   config_file: ""
   # Logs the queries whose first response takes at least this long. Later batches do not count. 0: disabled.
   slow_query_ms: 0
-  # Whether logged queries include their data. If not, they appear as `r.table("users").get(...)`. Queries that may
-  # contain a secret always appear that way.
+  # Whether logged queries include their data (docs/monitoring.md#slow-query-log).
   slow_query_data: false
-  # The audit log: one line for every change of users, permissions, tables, settings and the like, with its user and
-  # address. Empty: disabled.
+  # The file of the audit log (docs/audit-log.md). Empty: disabled.
   audit_file: ""

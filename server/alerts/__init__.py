@@ -11,6 +11,12 @@
     delivery        HTTP and SMTP requests
 
 Deliveries are recorded in the log, so that a new leader neither repeats nor omits them.
+
+A long message for `slack` is split between sentences into parts of 2,000 characters, which Discord accepts too.
+PagerDuty's summary has the first sentences, and its details have all.
+
+If a target refuses a message (HTTP 400, 413 or 422, or a mail server after receiving it), its alerts are sent one by
+one. One that is still refused is logged, and replaced by a short notice.
 """
 
 from typing import Final
