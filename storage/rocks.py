@@ -108,6 +108,8 @@ SCANNED_PER_LOOKUP: Final = 3  # keys that a scan passes in less than the time o
 CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be written completely
 WINDOW_ROWS: Final = 8  # a reverse scan narrows a window that has this many
 FAR_SKIPS_FACTOR: Final = 32
+REVERSE_COST: Final = 2  # of skipping a small key, relative to a forward scan
+MIN_GAP_S: Final = 0.0005  # a run of tombstones that is passed faster is not worth one of the few remembered gaps
 WINDOW_S: Final = 0.008  # the most CPU time that a window should take
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 INGEST_PENDING_BYTES: Final = 32 << 30  # of compactions; RocksDB slows down writes at 64 GiB
@@ -134,6 +136,9 @@ PROPERTIES: Final = {
     "is_write_stopped": "rocksdb.is-write-stopped",
     "background_errors": "rocksdb.background-errors",
 }
+
+
+_AddGap = Callable[[bytes, bytes], None]
 
 
 class _TooManySkips(RewindError):
@@ -206,16 +211,24 @@ class _MovingBound:
         self._bytes[:] = high.ljust(KEY_BYTES, b"\0") if len(high) <= KEY_BYTES else _AFTER_ALL_KEYS
 
 
+def _seek(cursor: RdictIter, low: bytes, high: bytes, reverse: bool) -> Callable[[], None]:
+    """Moves an iterator to the first or the last key of [low, high). Returns its method for the next step."""
+    if not reverse:
+        cursor.seek(low)
+        return cursor.next
+    cursor.seek_for_prev(high)
+    if cursor.valid() and cursor.key() >= high:
+        cursor.prev()
+    return cursor.prev
+
+
 def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
     """Reads up to `limit` (key, value) pairs of [low, high) with an iterator. Raises Corrupt on a read error."""
     rows: list[KeyValue] = []
     add, valid, key_of, value_of = rows.append, cursor.valid, cursor.key, cursor.value
     if reverse:
-        step = cursor.prev
-        cursor.seek_for_prev(high)
-        if valid() and key_of() >= high:
-            step()
-    else:
+        step = _seek(cursor, low, high, reverse)
+    else:  # saves a call in each index lookup
         step = cursor.next
         cursor.seek(low)
     for _ in range(limit):
@@ -499,25 +512,55 @@ class RocksView:
                     rows += stop.rows
                     if stop.rows:
                         start, end = (start, rows[-1][0]) if reverse else (rows[-1][0] + b"\0", end)
-                    if found := self._cross(start, end, reverse, add_gap):
-                        rows.append(found)
-                        start, end = (found[0], end) if reverse else (start, found[0] + b"\0")
+                    found = self._walk_far(start, end, limit - len(rows), reverse, add_gap)
+                    if found := found or self._cross(start, end, reverse, add_gap):
+                        rows += found
+                        start, end = (rows[-1][0], end) if reverse else (start, rows[-1][0] + b"\0")
+                        if len(rows) < limit:
+                            self._pause()
                 low, high = (low, start) if reverse else (end, high)
         return rows
 
     def _walk(self, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
         return _walk(self._cursor_below(_AFTER_ALL_KEYS if reverse else high), low, high, limit, reverse)
 
-    def _cross(
-        self, low: bytes, high: bytes, reverse: bool, add_gap: Callable[[bytes, bytes], None]
-    ) -> KeyValue | None:
+    def _pause(self) -> None:
+        SCAN_PAUSE.get()()
+        if self._cursors is None:
+            raise ReqlOpFailedError("The rows were replaced or closed during the scan. Run the query again.")
+
+    def _walk_far(self, low: bytes, high: bytes, limit: int, reverse: bool, add_gap: _AddGap) -> list[KeyValue]:
+        """Returns the next rows that the far-reaching iterator finds in one time slice, which may be none.
+
+        If a deletion has left one row in 300, each has too many tombstones before it for the usual iterator, and
+        searching for each by windows would take ten times as long. An error ends the walk, and the next read raises it.
+        """
+        bound, began_s = _AFTER_ALL_KEYS if reverse else high, time.thread_time()
+        _seek(self._cursor_below(bound), low, high, reverse)  # shows what a skip costs, which follows the rows' size
+        found_s = time.thread_time()
+        if (found_s - began_s) * FAR_SKIPS_FACTOR > WINDOW_S * (REVERSE_COST if reverse else 1):
+            return []
+        rows: list[KeyValue] = []
+        cursor = self._cursor_below(bound, is_far=True)
+        step = _seek(cursor, low, high, reverse)
+        while cursor.valid() and low <= (key := cursor.key()) < high:
+            previous_s, found_s = found_s, time.thread_time()
+            if not rows or found_s - previous_s > MIN_GAP_S:
+                add_gap(*((key + b"\0", high) if reverse else (low, key)))
+            rows.append((key, cursor.value()))
+            if len(rows) >= limit or found_s - began_s > WINDOW_S:
+                break
+            low, high = (low, key) if reverse else (key + b"\0", high)
+            step()
+        return rows
+
+    def _cross(self, low: bytes, high: bytes, reverse: bool, add_gap: _AddGap) -> list[KeyValue]:
         """Returns the first or last row of a range that has many tombstones before it, and records those as a gap.
 
         An iterator has no lower bound, so even a reverse scan reads each window forward. Small windows cost more per
         key, but skipping large rows takes long, so the far-reaching iterator is used only while it is quick.
         """
-        windows, pause = KeyWindows(low, high, reverse), SCAN_PAUSE.get()
-        is_far = False
+        windows, is_far = KeyWindows(low, high, reverse), False
         while windows.low < windows.high:
             start, end = windows.next()
             began_s = time.thread_time()
@@ -531,16 +574,14 @@ class RocksView:
                     windows.too_wide()
                 elif found:
                     add_gap(*((found[-1][0] + b"\0", high) if reverse else (low, found[0][0])))
-                    return found[-1]
+                    return found[-1:]
                 else:
                     windows.passed(start, end)
                     add_gap(*((start, high) if reverse else (low, end)))
                     if windows.low >= windows.high:
                         break
-            pause()
-            if self._cursors is None:
-                raise ReqlOpFailedError("The rows were replaced or closed during the scan. Run the query again.")
-        return None
+            self._pause()
+        return []
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(key) for key in keys]

@@ -62,7 +62,9 @@ def numbered(total):
 @pytest.mark.sampled
 @pytest.mark.parametrize("kind", KEYS)
 @pytest.mark.parametrize("seed", range(5))
-def test_scan_returns_the_state_at_its_start_whatever_is_written_in_its_pauses(both, seed, kind):
+def test_scan_returns_the_state_at_its_start_whatever_is_written_in_its_pauses(both, seed, kind, monkeypatch):
+    monkeypatch.setattr(rocks, "WINDOW_S", (60, 0, 60)[seed % 3])  # with and without the far-reaching iterator
+    monkeypatch.setattr(rocks, "MIN_GAP_S", (-1, 60)[seed % 2])
     rng = random.Random(seed)
     keys = [table_prefix(rng.choice((1, 2, 2, 2, 3))) + KEYS[kind](rng, at) for at in range(3000)]
     both.leave(keys, rng.sample(keys, rng.choice((0, 5, 20))))
@@ -102,7 +104,16 @@ def test_scan_that_cannot_pause_gives_up(both):
     assert not may_have_keys(both.engine, LOW, HIGH)
 
 
-def test_short_runs_become_no_gaps(both):
+@pytest.mark.parametrize("reverse", [False, True])
+def test_small_rows_that_a_deletion_has_left_are_found_without_windows(both, reverse, monkeypatch):
+    monkeypatch.setattr(rocks, "WINDOW_S", 60)
+    keys = numbered(3000)
+    both.leave(keys, kept := keys[150::300])
+    assert with_pause(give_up, both.engine.scan_chunk, LOW, HIGH, 10, reverse)[0] == sorted(kept, reverse=reverse)
+
+
+def test_short_runs_become_no_gaps(both, monkeypatch):
+    monkeypatch.setattr(rocks, "WINDOW_S", 0)
     keys = numbered(700)
     both.leave(keys, [keys[at] for at in (200, 201, 210, 500, 501)])
     both.engine.scan_chunk(LOW, HIGH, 10)
