@@ -1,7 +1,7 @@
 """Looks up single rows of a point in time by primary key, so that reading one row does not rebuild its table.
 
-Each lookup is a worker job, which is too slow for a join. A table is therefore rebuilt once its lookups have cost as
-much as the rebuild would, and a query never costs more than about twice the cheaper method.
+Each lookup is a worker job, which is too slow for a join. A table is therefore rebuilt once its lookups have cost a
+quarter of what the rebuild would, so that many lookups cost about a quarter more than an immediate rebuild.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 
 JOB_COST: Final = 2000  # the number of rows that are rebuilt in the time that a job takes to start and plan
 KEY_COST: Final = 500  # likewise, for reading the block or the part of the log that has a key
+LOOKUP_SHARE: Final = 4  # lookups end when they have cost 1/N of the rebuild
 CACHE_BYTES: Final = 4 << 20
 ENTRY_BYTES: Final = 200  # Python's overhead per cached row
 
@@ -37,9 +38,9 @@ class RowLookups:
 
     def try_charge(self, table_id: int, key_count: int) -> bool:
         """Counts the cost of a lookup, unless rebuilding the table has become the better choice."""
-        spent = self._spent[table_id] + JOB_COST + KEY_COST * key_count
-        if is_cheaper := spent <= self._rebuild_costs.get(table_id, 0):
-            self._spent[table_id] = spent
+        cost = JOB_COST + KEY_COST * key_count
+        if is_cheaper := LOOKUP_SHARE * self._spent[table_id] + cost <= self._rebuild_costs.get(table_id, 0):
+            self._spent[table_id] += cost
         return is_cheaper
 
     def postpone_rebuild(self, table_id: int) -> None:
