@@ -31,6 +31,11 @@ EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
 _MAX_ALIGNED_WIDTH: Final = 200
 
 
+def _print_message(text: str) -> None:
+    """A progress bar replaces `sys.stderr` to keep messages out of its line, and `err=True` would bypass that."""
+    click.echo(text, file=sys.stderr)
+
+
 class Output:
     """Prints a command's messages and result, according to --quiet, --json and --debug.
 
@@ -53,16 +58,16 @@ class Output:
 
     def notice(self, line: str) -> None:
         if not self.quiet and not self.as_json:
-            click.echo(escape_line(line), err=True)
+            _print_message(escape_line(line))
 
     def data_notices(self, notices: Iterable[str]) -> None:
         """Says how a copy differs from its source, even with --quiet. With --json, the document has them instead."""
         for notice in () if self.as_json else notices:
-            click.echo(f"NOTE: {escape_line(notice)}", err=True)
+            _print_message(f"NOTE: {escape_line(notice)}")
 
     def warn(self, line: str) -> None:
         self.warnings.append(line)
-        click.echo(f"Warning: {escape_indented(complete_commands(line))}", err=True)
+        _print_message(f"Warning: {escape_indented(complete_commands(line))}")
 
     def result(self, line: str) -> None:
         """Prints one line of the result, unless --quiet or --json is given."""

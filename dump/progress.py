@@ -44,7 +44,8 @@ class ProgressBar:
                 TextColumn("{task.fields[rows]:,} rows, {task.fields[rate]:,.0f}/s" if has_rows else ""),
                 TimeRemainingColumn(),
             )
-            self._progress = Progress(*columns, console=Console(stderr=True), refresh_per_second=5, transient=True)
+            console = Console(stderr=True, soft_wrap=True)  # a command in a message must stay on one line
+            self._progress = Progress(*columns, console=console, refresh_per_second=5, transient=True)
 
     def __enter__(self) -> ProgressBar:
         if self._progress is not None:

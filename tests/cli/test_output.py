@@ -1,6 +1,9 @@
 """Tables, exit codes, and what --json and --quiet print."""
 
+import io
 import json
+import re
+import sys
 
 import click
 import pytest
@@ -70,3 +73,15 @@ def test_quoting_is_suggested_only_for_keys_that_are_not_strings():
     assert hint.endswith("""'"1.50"'""")
     text, number, hint = format_missing_keys(["a", 1])
     assert '"a"' in text and " 1 " in number and hint.endswith("""'"1"'""")
+
+
+def test_message_during_a_progress_bar_has_its_own_unbroken_line(monkeypatch):
+    terminal = io.TextIOWrapper(io.BytesIO(), encoding="utf-8", write_through=True)
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    monkeypatch.setattr(sys, "stderr", terminal)
+    monkeypatch.setenv("TERM", "xterm")
+    monkeypatch.setenv("COLUMNS", "60")
+    output, message = Output({"quiet": False, "as_json": False}), "[bold] :smile: " + "long " * 20 + "text"
+    with output.progress_bar("restore", 10):
+        output.notice(message)
+    assert message in re.split(r"[\r\n]", click.unstyle(terminal.buffer.getvalue().decode()))
