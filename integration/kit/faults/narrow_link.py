@@ -14,7 +14,7 @@ MAX_BURST_S = 0.5
 class NarrowLink:
     def __init__(self, port, bytes_per_s, is_symmetric=False):
         self._is_symmetric = is_symmetric
-        self._target, self._bytes_per_s, self._free_s = port, bytes_per_s, 0.0
+        self._target, self.bytes_per_s, self._free_s = port, bytes_per_s, 0.0
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.port = self._listener.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -40,7 +40,7 @@ class NarrowLink:
         with suppress(OSError):
             while data := source.recv(1 << 16):
                 if is_limited:
-                    self._free_s = max(self._free_s, time.monotonic() - MAX_BURST_S) + len(data) / self._bytes_per_s
+                    self._free_s = max(self._free_s, time.monotonic() - MAX_BURST_S) + len(data) / self.bytes_per_s
                     time.sleep(max(0, self._free_s - time.monotonic()))
                 sink.sendall(data)
         with suppress(OSError):
