@@ -10,6 +10,7 @@ from functools import wraps
 
 import pytest
 from rethinkdb import r
+from rethinkdb.errors import ReqlResourceLimitError
 
 from integration import DEADLINE_S
 from integration.consensus.damage_runs import running_servers
@@ -19,6 +20,7 @@ from integration.kit.damage import flip_bit, largest_file, rows_directory
 from integration.kit.deployed.deployment import VAULT, Deployment
 from integration.kit.faults.patches import patched
 from integration.kit.proxied_source import Proxy
+from integration.kit.releases import RELEASES, Release
 from integration.kit.standbys import Standby
 from integration.kit.steady_writes import steady_writes
 from integration.kit.stores import BUCKET, s3  # noqa: F401
@@ -353,3 +355,78 @@ def test_survivor_with_every_write_is_promoted(tmp_path):
         with steady_writes(survivor.connect, EVENTS):
             for word in ("promote", "backup", "drill", "status"):
                 command(survivor.process, word)
+
+
+@pytest.mark.needs("mounts")
+def test_repairs_and_deletions_fit_beside_the_reserve(tmp_path):
+    with running_servers(tmp_path, 1, has_vault=True, disk_megabytes=200) as servers:
+        member = servers.any()
+        conn = member.connect()
+        r.expr([r.table_create("events"), r.table_create("carts")]).run(conn)
+        CARTS.insert(r.range(2000).map(lambda n: {"id": n, "fee": 5, "note": None})).run(conn)
+        done(conn)
+        member.disk.fill(leave_bytes=60_000_000)
+        with steady_writes(member.connect, EVENTS):
+            since = moment_between_writes(conn)
+            assert CARTS.delete().run(conn)["deleted"] == 2000
+            assert CARTS.sum("fee").run(conn, at=since) == 10_000
+            command(member.process, "diff", "--from", since, "test.carts")
+            command(member.process, "undo", "--by", "admin", "--table", "test.carts", "--since", since)
+            assert CARTS.sum("fee").run(conn) == 10_000
+            command(member.process, "restore", "--to", since, "-i", "test.carts", "--replace")
+        member.disk.fill(leave_bytes=16_000_000)  # of a reserve of 21 MB
+        wait_until(lambda: "disk_full" in SYSTEM.table("current_issues")["type"].run(conn), "the shortage")
+        assert CARTS.delete().run(conn)["deleted"] == 2000
+        member.disk.free()
+
+
+@pytest.mark.needs("mounts")
+def test_cluster_writes_on_with_one_full_follower(tmp_path):
+    with closing(Cluster(tmp_path, disk_megabytes=600)) as cluster:
+        leader, full = cluster.grow(3).leader(), cluster.followers()[0]
+        r.table_create("events").run(conn := leader.connect())
+        with steady_writes(leader.connect, EVENTS) as keys:
+            full.disk.fill(leave_bytes=2_000_000)
+            wait_until(lambda: "disk_full" in SYSTEM.table("current_issues")["type"].run(conn), "the shortage")
+            count = len(keys)
+            wait_until(lambda: len(keys) > count + 100, "writes for several status reports")
+        full.disk.free()
+        assert keys_in(conn) == set(keys)
+
+
+@pytest.mark.not_deployed("it gives its server a container")
+def test_small_queries_run_in_a_container_that_others_have_filled(start, tmp_path):
+    limit, group = 4 << 30, tmp_path / "cgroup"
+
+    def hold(size):
+        for directory in (group, group / "memory"):  # version 2, and version 1
+            directory.mkdir(exist_ok=True)
+            for name, value in {"max": limit, "limit_in_bytes": limit, "current": size, "usage_in_bytes": size}.items():
+                (directory / f"memory.{name}").write_text(f"{value}\n")
+            (directory / "memory.stat").write_text(f"anon {size}\ntotal_rss {size}\n")
+
+    def sort(count):
+        rows = r.range(count).map(lambda n: {"id": n, "text": r.uuid()})
+        return rows.order_by("text").count().run(conn, array_limit=count)
+
+    hold(limit // 2)
+    server = start(command=patched(COMMAND, "own_cgroup"), environment={**os.environ, "CGROUP_DIRECTORY": str(group)})
+    r.table_create("events").run(conn := server.connect())
+    with steady_writes(server.connect, EVENTS):
+        assert sort(200_000) == 200_000
+        hold(limit * 9 // 10)
+        assert sort(5000) == 5000
+        with pytest.raises(ReqlResourceLimitError, match="memory"):
+            sort(1_000_000)
+        assert sort(5000) == 5000
+
+
+def test_last_release_joins_after_the_drop_of_a_small_table(tmp_path):
+    with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
+        leader = cluster.add()
+        r.expr([r.table_create("events"), r.table_create("carts")]).run(conn := leader.connect())
+        with steady_writes(leader.connect, EVENTS) as keys:
+            CARTS.insert(r.range(5000).map(lambda n: {"id": n})).run(conn)
+            r.table_drop("carts").run(conn)
+            older = cluster.add(command=Release(RELEASES[-1]).install())
+        assert keys_in(older.connect()) == set(keys)
