@@ -17,7 +17,9 @@ from rethinkdb import r
 
 from integration.kit.browser import Browser
 from integration.kit.faults.own_clock import OwnClock
+from integration.kit.faults.patches import patched
 from integration.kit.vaults import add_vault, done, shipped
+from rewinddb.app.server_process import COMMAND
 
 DAYS = 21
 HOUR_S = 3600
@@ -34,7 +36,9 @@ class Shop:
         self.directory = directory
         self.rng = rng
         self.clock = OwnClock(directory, -DAYS * 24 * HOUR_S)
-        self.server = self.clock.server(directory / "data", "--name", "berlin")
+        self.server = self.clock.server(
+            directory / "data", "--name", "berlin", command=patched(COMMAND, "lasting_memory")
+        )
         self.conn = self.server.connect()
         self.conn.use("shop")
         self.orders = 0
