@@ -1,0 +1,139 @@
+"""An application's and an administrator's ordinary work on one table, in terms that the last release understands.
+
+Each function yields the name and the result of a task when it has done it. Results contain no IDs or times.
+"""
+
+from __future__ import annotations
+
+import random
+import time
+from collections.abc import Iterator
+from typing import Any, Final
+
+from rethinkdb import r
+
+from benchmarks.branches import create_branch
+from benchmarks.large_table.measured_server import MeasuredServer
+from benchmarks.large_table.orders import INDEXES, ORDERS, as_term, order
+
+Tasks = Iterator[tuple[str, object]]
+
+NAME: Final = "test.orders"
+BATCH_ROWS: Final = 1000
+POLL_S: Final = 0.2
+OPTIONAL_FIELDS: Final = ("coupon", "gift", "phone", "rating", "source", "tags")
+ODD_VALUES: Final = (None, 0, "", "view", "ü", [1, None], {"a": {}})
+
+
+def run_tasks(server: MeasuredServer, rows: int, seed: int) -> Tasks:
+    rng = random.Random(seed)
+    keys = [order(number)["id"] for number in rng.sample(range(rows), min(rows, 500))]
+    yield from _load(server, rows, rng)
+    yield from _traffic(server, keys, rng)
+    yield from _accident(server, keys)
+    yield from _copies(server, keys)
+    yield from _deletions(server, keys)
+
+
+def _optional(rng: random.Random) -> dict[str, Any]:
+    return {field: rng.choice(ODD_VALUES) for field in OPTIONAL_FIELDS if rng.random() < 0.3}
+
+
+def _digest(server: MeasuredServer, table: Any = ORDERS) -> tuple[str, int]:
+    """The task of reading all rows."""
+    rows = table.run(server.conn, time_format="raw")
+    return "scan of the result", sum(hash(str(sorted(row.items()))) for row in rows)
+
+
+def _counts(result: dict[str, Any]) -> dict[str, Any]:
+    names = ("state", "rows", "inserted", "replaced", "changed", "deleted", "skipped", "text")
+    counts = {name: result[name] for name in names if name in result}
+    assert counts, result
+    return counts
+
+
+def _load(server: MeasuredServer, rows: int, rng: random.Random) -> Tasks:
+    conn = server.conn
+    r.table_create("orders").run(conn)
+    for first in range(0, rows, BATCH_ROWS):
+        batch = [order(number) | _optional(rng) for number in range(first, min(first + BATCH_ROWS, rows))]
+        ORDERS.insert(as_term(batch), durability="soft").run(conn)
+    yield "load", ORDERS.count().run(conn)
+    r.expr([ORDERS.index_create(name) for name in (*INDEXES, "coupon")]).run(conn)
+    yield "index build", ORDERS.index_wait()["ready"].run(conn)
+    server.command("vault", "add", "main", server.process.data_dir.with_name("vault").as_uri())
+    yield "`backup`", _counts(server.command("backup"))["state"]
+
+
+def _traffic(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tasks:
+    conn = server.conn
+    yield "gets", [ORDERS.get(key).run(conn) for key in keys]
+    yield "updates with many texts", [ORDERS.get(key).update(_optional(rng)).run(conn) for key in keys]
+    yield "scan of an index", ORDERS.order_by(index="coupon").sum("total").run(conn)
+    yield "descending scan", ORDERS.order_by(index=r.desc("id")).sum("total").run(conn)
+    yield "sort", ORDERS.order_by("note").pluck("id").nth(-1).run(conn, array_limit=1 << 30)
+
+
+def _accident(server: MeasuredServer, keys: list[str]) -> Tasks:
+    conn, command, before = server.conn, server.command, server.now()
+    [heartbeat] = ORDERS.get(keys[0]).changes(heartbeat=60).limit(1).run(conn)
+    time.sleep(POLL_S)
+    yield "update of every row", ORDERS.update({"total": 0}, durability="soft").run(conn)
+    ORDERS.get(keys[0]).update({"total": -1}).run(conn)
+    feed = ORDERS.get(keys[0]).changes(resume_after=heartbeat["position"])
+    yield "resumed feed", list(feed["new_val"].limit(2).run(conn))
+    [largest] = command("writes", NAME, "--largest", "--limit", "1", "--since", before)["writes"]
+    yield "`writes --largest`", _counts(largest)
+    yield "`writes --key`", list(map(_counts, command("writes", NAME, "--key", keys[0], "--each")["writes"]))
+    yield "`history`", len(command("history", NAME, keys[0])["versions"])
+    yield "`diff`", list(map(_counts, command("diff", "--from", before, "--to", "latest", NAME)["tables"]))
+    yield from _past_reads(server, keys, before, "")
+    yield "`undo --dry-run`", _counts(command("undo", largest["query"], "--dry-run"))
+    yield "`undo`", _counts(command("undo", largest["query"]))
+    yield _digest(server)
+    yield "`restore --replace`", _counts(command("restore", "--to", before, "-i", NAME, "--replace"))
+    yield _digest(server)
+
+
+def _past_reads(server: MeasuredServer, keys: list[str], target: str, when: str) -> Tasks:
+    conn = server.conn
+    yield f"100 past gets{when}", [ORDERS.get(key).run(conn, at=target) for key in keys[:100]]
+    yield f"past join{when}", r.expr(keys).map(lambda key: ORDERS.get(key)).run(conn, at=target)
+    yield f"past scan{when}", ORDERS.sum("total").run(conn, at=target)
+
+
+def _copies(server: MeasuredServer, keys: list[str]) -> Tasks:
+    conn, command = server.conn, server.command
+    with r.connect(port=create_branch(conn, "trial")["port"]) as branch:
+        ORDERS.get_all(*keys).delete().run(branch)
+    changed = command("branch", "diff", "trial")["tables"]
+    command("branch", "drop", "trial")
+    yield "branch and its diff", list(map(_counts, changed))
+    r.table_drop("orders").run(conn)
+    yield "drop and `undrop`", _counts(command("undrop", NAME))
+    yield _digest(server)
+    yield "second `backup`", command("backup")["state"]
+    yield "`drill`", command("drill")["state"]
+    archive = str(server.process.data_dir.with_name("dump.tar.gz"))
+    yield "`dump`", _counts(command("dump", "-e", NAME, "-f", archive))
+    yield "`restore FILE --force`", _counts(command("restore", archive, "--force"))
+
+
+def _deletions(server: MeasuredServer, keys: list[str]) -> Tasks:
+    conn, before = server.conn, server.now()
+    time.sleep(POLL_S)
+    yield "`erase`", _counts(server.command("erase", NAME, keys[1]))
+    yield from _past_reads(server, keys, before, " after an erasure")
+    oldest = ORDERS.order_by(index="created")
+    yield "deletion of the older half", oldest.limit(ORDERS.count().div(2).floor()).delete(durability="soft").run(conn)
+    yield "queue over deleted rows", [oldest.limit(1).delete(return_changes=True).run(conn) for _ in keys]
+    yield "deletion of most rows", ORDERS.filter(r.row["total"] > 5).delete(durability="soft").run(conn)
+    for name, index in (("ascending", "id"), ("descending", r.desc("id")), ("index", "customer")):
+        scan = ORDERS.order_by(index=index).sum("total")
+        yield f"20 {name} scans over deleted rows", [scan.run(conn) for _ in range(20)]
+    yield "`erase --purge`", _counts(server.command("erase", NAME, keys[2], "--purge", "--yes"))
+    yield _digest(server)
+    ORDERS.config().update({"expiry": {"index": "created"}}).run(conn)
+    while ORDERS.count().run(conn):
+        time.sleep(POLL_S)
+    yield "expiry", ORDERS.is_empty().run(conn)
