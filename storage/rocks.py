@@ -222,6 +222,16 @@ def _seek(cursor: RdictIter, low: bytes, high: bytes, reverse: bool) -> Callable
     return cursor.prev
 
 
+def _first_key(cursor: RdictIter, low: bytes, high: bytes) -> bytes | None:
+    """Unlike `_walk`, this takes no step beyond that key."""
+    cursor.seek(low)
+    try:
+        cursor.status()
+    except Exception as error:
+        raise convert_error(error) from error
+    return cursor.key() if cursor.valid() and cursor.key() < high else None
+
+
 def _walk(cursor: RdictIter, low: bytes, high: bytes, limit: int, reverse: bool) -> list[KeyValue]:
     """Reads up to `limit` (key, value) pairs of [low, high) with an iterator. Raises Corrupt on a read error."""
     rows: list[KeyValue] = []
@@ -540,6 +550,11 @@ class RocksView:
         found_s = time.thread_time()
         if (found_s - began_s) * FAR_SKIPS_FACTOR > WINDOW_S * (REVERSE_COST if reverse else 1):
             return []
+        if reverse:  # an iterator has no lower bound, so this keeps it out of the tombstones of the preceding table
+            with suppress(_TooManySkips):
+                if not (first := _first_key(self._cursor_below(high, is_far=True), low, high)):
+                    return []
+                low = first
         rows: list[KeyValue] = []
         cursor = self._cursor_below(bound, is_far=True)
         step = _seek(cursor, low, high, reverse)
@@ -548,7 +563,7 @@ class RocksView:
             if not rows or found_s - previous_s > MIN_GAP_S:
                 add_gap(*((key + b"\0", high) if reverse else (low, key)))
             rows.append((key, cursor.value()))
-            if len(rows) >= limit or found_s - began_s > WINDOW_S:
+            if len(rows) >= limit or (reverse and key == low) or found_s - began_s > WINDOW_S:
                 break
             low, high = (low, key) if reverse else (key + b"\0", high)
             step()
