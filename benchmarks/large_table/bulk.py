@@ -24,6 +24,7 @@ from rewinddb.app.server_process import ServerProcess
 
 CLIENTS: Final = 4
 LOADED_AT_ONCE: Final = 100_000  # rows, whose queries are encoded before the clock starts
+MAX_RETHINKDB_ROWS: Final = 1_000_000  # which take it an hour
 QUIET_CORES: Final = 0.03  # below this, the background work of a step has ended
 
 
@@ -95,7 +96,7 @@ def measure_bulk_work(table: BuiltTable) -> None:
     }
     with ExitStack() as stack:
         servers: list[_Server] = []
-        for kind in (_RewindDB, *([_RethinkDB] if BINARY else [])):
+        for kind in (_RewindDB, *([_RethinkDB] if BINARY and table.rows <= MAX_RETHINKDB_ROWS else [])):
             servers.append(kind(table))
             stack.callback(lambda server=servers[-1]: server.stop())  # type: ignore[misc]
         for name, step in steps.items():
