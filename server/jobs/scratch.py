@@ -26,6 +26,8 @@ SMALL_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that 
 BLOCK_BYTES: Final = 512  # the unit of `st_blocks`
 DELETION_S: Final = 5.0
 WRITE_PAUSE_S: Final = 3.0  # after this time without a write, a job counts as only reading its files
+RECENT_DIVISOR: Final = 4  # or if it writes only to files that together have 1/N of its bytes,
+MAX_RECENT_BYTES: Final = 12 << 20  # and at most these
 ROOM_WAIT_S: Final = 60.0
 ROOM_POLL_S: Final = 0.05
 SCRATCH_DIR: Final = "backup"  # in the data directory
@@ -91,8 +93,8 @@ class ScratchGuard:
     def _wait_for_room(self) -> bool:
         """Pauses a job that only reads its files, unless the server needs their space. Returns whether room appeared.
 
-        An undo sorts its rows first, and then writes them. On a busy machine, their log and a running compaction take
-        the free space for some seconds. Failing then would leave the table half reverted.
+        An undo sorts its rows first, and then writes them. Their log may use up the free space just before the server
+        deletes old history to make room. Failing then would leave the table half reverted.
         """
         for _ in range(round(ROOM_WAIT_S / ROOM_POLL_S)):
             free_bytes, disk_bytes = disk_usage(self._folder)
@@ -135,7 +137,10 @@ def _own_bytes(folder: Path) -> int:
 
 
 def _is_being_written(folder: Path) -> bool:
-    return any(abs(wall_seconds() - status.st_mtime) < WRITE_PAUSE_S for status in _files(folder))
+    """Small files do not count, such as the chunks in which an undo passes its rows to the server."""
+    files = list(_files(folder))
+    recent_bytes = sum(status.st_size for status in files if abs(wall_seconds() - status.st_mtime) < WRITE_PAUSE_S)
+    return recent_bytes > min(MAX_RECENT_BYTES, sum(status.st_size for status in files) // RECENT_DIVISOR)
 
 
 def _files(folder: Path) -> Iterator[os.stat_result]:

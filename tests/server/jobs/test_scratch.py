@@ -59,6 +59,7 @@ def test_history_is_not_deleted_for_scratch_files(tmp_path, monkeypatch, free_by
 def test_job_that_only_reads_its_files_waits_for_space(tmp_path, monkeypatch, later_mb, pause_count):
     (tmp_path / "sorted").write_bytes(os.urandom(1 << 20) * 12)
     os.utime(tmp_path / "sorted", (0, 0))
+    (tmp_path / "chunk").write_bytes(bytes(1 << 20))
     leave_free_bytes(monkeypatch, 90_000_000)
     pauses = []
 
