@@ -14,7 +14,8 @@ from twisted.internet.defer import Deferred, DeferredLock
 
 JOB_COST: Final = 2000  # the number of rows that are rebuilt in the time that a job takes to start and plan
 KEY_COST: Final = 500  # likewise, for reading the block or the part of the log that has a key
-LOOKUP_SHARE: Final = 4  # lookups end when they have cost 1/N of the rebuild
+LOOKUP_SHARE: Final = 4  # lookups end when they have cost 1/N of the rebuild,
+MIN_BUDGET: Final = 25_000  # but ten of them are too cheap to justify the disk space of a costlier one
 CACHE_BYTES: Final = 4 << 20
 ENTRY_BYTES: Final = 200  # Python's overhead per cached row
 
@@ -38,8 +39,9 @@ class RowLookups:
 
     def try_charge(self, table_id: int, key_count: int) -> bool:
         """Counts the cost of a lookup, unless rebuilding the table has become the better choice."""
-        cost = JOB_COST + KEY_COST * key_count
-        if is_cheaper := LOOKUP_SHARE * self._spent[table_id] + cost <= self._rebuild_costs.get(table_id, 0):
+        cost, spent = JOB_COST + KEY_COST * key_count, self._spent[table_id]
+        rebuild_cost = self._rebuild_costs.get(table_id, 0)
+        if is_cheaper := spent + cost <= rebuild_cost and spent < max(MIN_BUDGET, rebuild_cost // LOOKUP_SHARE):
             self._spent[table_id] += cost
         return is_cheaper
 

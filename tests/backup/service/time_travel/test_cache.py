@@ -144,7 +144,7 @@ def test_table_is_rebuilt_once_on_first_read(bench, tmp_path):
 
 @pytest.mark.parametrize("has_room", [True, False])
 def test_rows_are_looked_up_until_a_rebuild_is_cheaper(bench, has_room):
-    bench.past.rebuild_costs, bench.past.has_room = {7: 20_000}, has_room
+    bench.past.rebuild_costs, bench.past.has_room = {7: 7000}, has_room
     data = bench.data("index:5")
     assert data.get_many(7, [b"x", b"a", b"y", b"a"]) == [None, b"1", None, b"1"]
     assert (data.get(7, b"a"), data.get(7, b"x"), data.get(7, b"b")) == (b"1", None, None)
