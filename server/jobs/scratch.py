@@ -10,8 +10,7 @@ leave their files to the storage engine, and `ScratchGuard` checks them whenever
 from __future__ import annotations
 
 import os
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import gettempdir
@@ -25,11 +24,6 @@ from rewinddb.server.data.disk_space import disk_usage, margin_bytes, reserved_b
 SMALL_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that small repairs work on a full disk
 BLOCK_BYTES: Final = 512  # the unit of `st_blocks`
 DELETION_S: Final = 5.0
-WRITE_PAUSE_S: Final = 3.0  # after this time without a write, a job counts as only reading its files
-RECENT_DIVISOR: Final = 4  # or if it writes only to files that together have 1/N of its bytes,
-MAX_RECENT_BYTES: Final = 12 << 20  # and at most these
-ROOM_WAIT_S: Final = 60.0
-ROOM_POLL_S: Final = 0.05
 SCRATCH_DIR: Final = "backup"  # in the data directory
 FREE_SPACE_HINT: Final = "Free some space, or enlarge the disk."
 
@@ -76,32 +70,16 @@ def suggesting_cheaper_way(advice: str) -> Iterator[None]:
 class ScratchGuard:
     """Stops a job whose directory has outgrown the budget. Listing the directory is left until the disk is short."""
 
-    def __init__(self, folder: Path, sleep: Callable[[float], None] = time.sleep) -> None:
+    def __init__(self, folder: Path) -> None:
         self._folder = folder
-        self._sleep = sleep
 
     def check(self, done: int, total: int) -> None:
         """`done` of `total` is the progress of the phase that is writing, from which its need is extrapolated."""
         if not spare_bytes(_existing(self._folder)) and not has_room(self._folder, 0, used := _own_bytes(self._folder)):
-            if not _is_being_written(self._folder) and self._wait_for_room():
-                return
             needed = (
                 f"about {format_size(used * total // done)}" if 0 < done < total else f"more than {format_size(used)}"
             )
             raise shortage(self._folder, "The job", needed, used)
-
-    def _wait_for_room(self) -> bool:
-        """Pauses a job that only reads its files, unless the server needs their space. Returns whether room appeared.
-
-        An undo sorts its rows first, and then writes them. Their log may use up the free space just before the server
-        deletes old history to make room. Failing then would leave the table half reverted.
-        """
-        for _ in range(round(ROOM_WAIT_S / ROOM_POLL_S)):
-            free_bytes, disk_bytes = disk_usage(self._folder)
-            if not reserved_bytes(disk_bytes) < free_bytes <= margin_bytes(disk_bytes):
-                return free_bytes > margin_bytes(disk_bytes)
-            self._sleep(ROOM_POLL_S)
-        return False
 
 
 def usage_without_scratch(data_dir: Path, low_bytes: int) -> tuple[int, int]:
@@ -133,18 +111,10 @@ def _existing(folder: Path | None) -> Path:
 
 def _own_bytes(folder: Path) -> int:
     """Returns the size of the files in a tree, except those that it shares with a checkpoint."""
-    return sum(status.st_blocks * BLOCK_BYTES for status in _files(folder) if status.st_nlink == 1)
-
-
-def _is_being_written(folder: Path) -> bool:
-    """Small files do not count, such as the chunks in which an undo passes its rows to the server."""
-    files = list(_files(folder))
-    recent_bytes = sum(status.st_size for status in files if abs(wall_seconds() - status.st_mtime) < WRITE_PAUSE_S)
-    return recent_bytes > min(MAX_RECENT_BYTES, sum(status.st_size for status in files) // RECENT_DIVISOR)
-
-
-def _files(folder: Path) -> Iterator[os.stat_result]:
+    size = 0
     for parent, _, names in os.walk(folder):
         for name in names:
             with suppress(FileNotFoundError):
-                yield Path(parent, name).stat()
+                status = Path(parent, name).stat()
+                size += status.st_blocks * BLOCK_BYTES if status.st_nlink == 1 else 0
+    return size

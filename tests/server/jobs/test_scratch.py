@@ -1,7 +1,6 @@
 """The disk space that jobs share."""
 
 import os
-from contextlib import nullcontext
 from pathlib import Path
 from queue import SimpleQueue
 
@@ -10,7 +9,7 @@ import pytest
 from rewinddb.model.errors import NoScratchSpace
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe, run_handler
-from rewinddb.server.jobs.scratch import SCRATCH_DIR, ScratchGuard, has_room, usage_without_scratch
+from rewinddb.server.jobs.scratch import SCRATCH_DIR, has_room, usage_without_scratch
 from tests.disk_kit import leave_free_bytes, leave_spare_bytes
 
 
@@ -53,20 +52,3 @@ def test_history_is_not_deleted_for_scratch_files(tmp_path, monkeypatch, free_by
     os.utime(scratch, (0, 0))
     leave_free_bytes(monkeypatch, free_bytes)
     assert usage_without_scratch(tmp_path, 10**9)[0] == expected
-
-
-@pytest.mark.parametrize(("later_mb", "pause_count"), [(500, 1), (60, 1), (90, 1200)], ids=["freed", "needed", "same"])
-def test_job_that_only_reads_its_files_waits_for_space(tmp_path, monkeypatch, later_mb, pause_count):
-    (tmp_path / "sorted").write_bytes(os.urandom(1 << 20) * 12)
-    os.utime(tmp_path / "sorted", (0, 0))
-    (tmp_path / "chunk").write_bytes(bytes(1 << 20))
-    leave_free_bytes(monkeypatch, 90_000_000)
-    pauses = []
-
-    def sleep(seconds):
-        pauses.append(seconds)
-        leave_free_bytes(monkeypatch, later_mb * 1_000_000)
-
-    with nullcontext() if later_mb == 500 else pytest.raises(NoScratchSpace):
-        ScratchGuard(tmp_path, sleep).check(1, 2)
-    assert len(pauses) == pause_count
