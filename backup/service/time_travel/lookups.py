@@ -15,7 +15,7 @@ from twisted.internet.defer import Deferred, DeferredLock
 JOB_COST: Final = 2000  # the number of rows that are rebuilt in the time that a job takes to start and plan
 KEY_COST: Final = 500  # likewise, for reading the block or the part of the log that has a key
 LOOKUP_SHARE: Final = 4  # lookups end when they have cost 1/N of the rebuild,
-MIN_BUDGET: Final = 25_000  # but ten of them are too cheap to justify the disk space of a costlier one
+MIN_BUDGET: Final = 25_000  # or at least this much (ten lookups), since a rebuild also takes disk space
 CACHE_BYTES: Final = 4 << 20
 ENTRY_BYTES: Final = 200  # Python's overhead per cached row
 

@@ -1,4 +1,4 @@
-"""When lookups give way to the rebuild of their table."""
+"""The number of lookups after which their table is rebuilt."""
 
 import pytest
 
