@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import fcntl
+import mmap
 import os
 import shutil
 import time
@@ -53,6 +54,21 @@ def sync_path(path: Path) -> None:
         sync_file(handle)
     finally:
         os.close(handle)
+
+
+def punch_hole(handle: int, start: int, end: int) -> None:
+    """Frees the disk space of a part of a writable file, where the system supports that. Raises OSError.
+
+    Both offsets are rounded down to a page. Python has no `fallocate`, but Linux implements MADV_REMOVE with it.
+    """
+    start, end = (offset - offset % mmap.ALLOCATIONGRANULARITY for offset in (start, end))
+    if start < end and hasattr(mmap, "MADV_REMOVE"):
+        try:
+            with mmap.mmap(handle, end - start, offset=start) as part:
+                part.madvise(mmap.MADV_REMOVE)
+        except OSError as error:
+            if error.errno not in (*_UNSUPPORTED, errno.ENODEV, errno.ENOSYS):
+                raise
 
 
 @contextmanager

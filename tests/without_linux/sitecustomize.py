@@ -15,7 +15,7 @@ import time
 LINUX_ONLY = {
     os: "fdatasync posix_fadvise posix_fallocate memfd_create eventfd pidfd_open pipe2 O_DIRECT O_TMPFILE SCHED_BATCH "
     "sched_getaffinity sched_setaffinity sched_setscheduler",
-    mmap: "MADV_NOHUGEPAGE",
+    mmap: "MADV_NOHUGEPAGE MADV_REMOVE",
     resource: "RUSAGE_THREAD",
     socket: "SOCK_SEQPACKET TCP_KEEPIDLE TCP_USER_TIMEOUT",
     time: "CLOCK_BOOTTIME",

@@ -53,7 +53,8 @@ from rewinddb.server.jobs.pipe import WorkerPipe
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
 BATCH_ROWS: Final = 20_000  # rows whose earlier versions are looked up in one batch
-BATCH_BYTES: Final = 16 << 20
+FIRST_BATCH_ROWS: Final = 1000  # while the size of these versions is unknown
+BATCH_BYTES: Final = 16 << 20  # of the writes, and about as much again of the earlier versions
 LARGE_ENTRY_BYTES: Final = 16 << 10
 UNDOS: Final = "undos"
 REVERTED: Final = "reverted"
@@ -222,10 +223,15 @@ def _histories(
     for number, of_family in groupby(rows, itemgetter(0)):
         family = families[number]
         images = [tables[table_id] for table_id in sorted(family.table_ids) if table_id in tables]
-        for batch in _batches(of_family):
+        max_rows = min(FIRST_BATCH_ROWS, BATCH_ROWS)
+        while batch := _next_batch(of_family, max_rows):
             keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
-            spilled = SpilledBytes(scratch)  # these rows may be far larger than the writes, as before a delete
+            spilled = SpilledBytes(scratch, 2 * BATCH_BYTES)
             existing = {image.table_id: span.rows.find(image, keys, spilled.put) for image in images if keys}
+            # The earlier versions may be far larger than the writes: 20,000 deletions fit in a batch, but their rows of
+            # 20 KB would take 400 MB of scratch space. By then the undo's own writes may have used that space, and it
+            # would stop halfway. So the next batch gets only as many rows as should fit in memory.
+            max_rows = min(BATCH_ROWS, 1 + len(batch) * BATCH_BYTES // max(spilled.size, 1))
             for key, head, rest in batch:
                 base = {table: spilled.get(found[key]) if key in found else None for table, found in existing.items()}
                 history = _history(chain(head, rest), base, family, units, selection)
@@ -233,8 +239,8 @@ def _histories(
                     yield number, key, history
 
 
-def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[list[_RowWrites]]:
-    """Batches the touched rows. A row with more writes than fit ends its batch, and the rest is streamed."""
+def _next_batch(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]], max_rows: int) -> list[_RowWrites]:
+    """Takes the next touched rows. A row with more writes than fit ends its batch, and the rest is streamed."""
     batch: list[_RowWrites] = []
     size = 0
     for _, key, items in rows:
@@ -248,11 +254,9 @@ def _batches(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]]) -> Iterator[
         # are still unread.
         if size >= BATCH_BYTES or any(is_target for _, _, _, _, _, is_target in head):
             batch.append(_RowWrites(key, head, items if size >= BATCH_BYTES else ()))
-        if len(batch) >= BATCH_ROWS or size >= BATCH_BYTES:
-            yield batch
-            batch, size = [], 0
-    if batch:
-        yield batch
+        if len(batch) >= max_rows or size >= BATCH_BYTES:
+            break
+    return batch
 
 
 def _needs_image(row: _RowWrites) -> bool:

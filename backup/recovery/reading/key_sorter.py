@@ -1,6 +1,7 @@
 """An external merge sort of row writes by table and key, for undo and diff.
 
 Memory is bounded: sorted runs are spilled to compressed files, of which a limited number are merged at a time.
+A run gives up its disk space as it is read, which makes room for the rows that an undo writes meanwhile.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ import msgspec
 import zstandard
 
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.os_calls import punch_hole
 from rewinddb.server.jobs.scratch import has_room, shortage
 
 MEMORY_BYTES: Final = 64 << 20
 ITEM_BYTES: Final = 250  # Python's overhead per item, apart from key and row
 FRAME_BYTES: Final = 256 << 10  # of a run that is in memory while it is merged
 MERGED_RUNS: Final = 64
+HOLE_BYTES: Final = 1 << 20  # of a run that are freed at a time
 LENGTH_BYTES: Final = 4
 COMPRESSION_LEVEL: Final = 1
 
@@ -65,7 +68,7 @@ class KeySorter:
             self._items, self._bytes = [], 0
 
     def rows(self, on_step: Callable[[], None] = lambda: None) -> Iterator[tuple[int, bytes, Iterator[RowWrite]]]:
-        """Yields (table, key, its items by position), sorted by table and key. Raises NoScratchSpace.
+        """Yields (table, key, its items by position), sorted by table and key. Call it once. Raises NoScratchSpace.
 
         `on_step` is called regularly while the files are reduced to as many as can be read together.
         """
@@ -123,6 +126,10 @@ def _read(file: Path) -> Iterator[RowWrite]:
 
 
 def _read_frames(file: Path) -> Iterator[list[RowWrite]]:
-    with file.open("rb") as handle:
+    with file.open("r+b") as handle:
+        freed = 0
         while head := handle.read(LENGTH_BYTES):
             yield _DECODER.decode(zstandard.decompress(handle.read(int.from_bytes(head, "big"))))
+            if (position := handle.tell()) - freed >= HOLE_BYTES:
+                punch_hole(handle.fileno(), freed, position)
+                freed = position

@@ -25,17 +25,17 @@ _PLACE: Final = struct.Struct("<QQ")
 class SpilledBytes:
     """Stores byte strings, each under a short handle. `folder` is None for the system's temporary directory."""
 
-    def __init__(self, folder: Path | None) -> None:
-        self._file = SpooledTemporaryFile(MEMORY_BYTES, dir=None if folder is None else str(folder))  # noqa: SIM115
+    def __init__(self, folder: Path | None, memory_bytes: int | None = None) -> None:
+        self._allowed = self._memory_bytes = memory_bytes or MEMORY_BYTES
+        self._file = SpooledTemporaryFile(self._allowed, dir=None if folder is None else str(folder))  # noqa: SIM115
         self._folder = folder
         self.size = 0
-        self._allowed = MEMORY_BYTES
         finalize(self, self._file.close)
 
     def put(self, content: bytes) -> bytes:
         """Appends `content` and returns its handle. Raises NoScratchSpace."""
         if (size := self.size + len(content)) > self._allowed:
-            on_disk = self.size if self.size > MEMORY_BYTES else 0
+            on_disk = self.size if self.size > self._memory_bytes else 0
             self._allowed = size + CHECKED_BYTES
             require_more_room(self._folder, "The job", self._allowed - on_disk, on_disk)
         self._file.seek(self.size)

@@ -14,6 +14,7 @@ from rewinddb.backup.recovery.queries import row_histories, undo_targets
 from rewinddb.backup.recovery.queries.row_histories import decode_history
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog
 from rewinddb.backup.recovery.reading import history as history_module
+from rewinddb.backup.recovery.reading import spill
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
@@ -31,6 +32,7 @@ from tests.backup.history_requests import as_json, read_row_histories
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, delete_row, put_row, row_of
 from tests.backup.vault_kit import OfflineVault
+from tests.disk_kit import leave_free_bytes
 from tests.windowed_marks import WindowedMarks
 
 ANNA, BOB = ("anna", "10.0.0.1"), ("bob", "10.0.0.2")
@@ -486,6 +488,20 @@ def test_batches_are_bounded(small, monkeypatch):
         assert asked == [3, 3, 1, 1]
     monkeypatch.setattr(row_histories, "CHUNK_BYTES", 1)
     assert read_small(small, 2, index).chunks == [1] * 8
+
+
+@pytest.mark.parametrize("is_deletion", [False, True])
+def test_earlier_versions_of_large_rows_need_no_scratch_space(small, monkeypatch, is_deletion):
+    monkeypatch.setattr(row_histories, "FIRST_BATCH_ROWS", 2)
+    monkeypatch.setattr(row_histories, "BATCH_BYTES", 20_000)
+    monkeypatch.setattr(spill, "MEMORY_BYTES", 10_000)
+    rows = {primary_key_bytes(number): b'{"id":%d,"text":"%s"}' % (number, b"a" * 5000) for number in range(30)}
+    written = {key: None if is_deletion else row.replace(b"a", b"b") for key, row in rows.items()}
+    small.image(small.write(*((PUT_ROW, 1, key, row) for key, row in rows.items())))
+    effects = [(PUT_ROW, 1, key, row) if row else (DELETE_ROW, 1, key) for key, row in written.items()]
+    index = small.by(WritingQuery(*ANNA, "wrong"), *effects)
+    leave_free_bytes(monkeypatch, 0)
+    assert read_small(small, 3, index).rows == {(1, key): one_write(row, written[key]) for key, row in rows.items()}
 
 
 def test_only_touched_rows_are_sorted(small, monkeypatch):

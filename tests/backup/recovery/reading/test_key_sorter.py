@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import random
 from pathlib import Path
 
@@ -43,3 +44,16 @@ def test_error_has_the_space_that_all_items_need(tmp_path: Path, monkeypatch: py
     with pytest.raises(NoScratchSpace, match=r"needs about 25\d\.\d KB"):
         next(sorter.rows())
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.skipif(not hasattr(mmap, "MADV_REMOVE"), reason="needs Linux")
+def test_runs_shrink_as_they_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_sorter, "FRAME_BYTES", 10_000)
+    monkeypatch.setattr(key_sorter, "HOLE_BYTES", 20_000)
+    sorter, rng = KeySorter(tmp_path, 1_000_000), random.Random(1)
+    added = [(1, rng.randbytes(8), number, rng.randbytes(10_000), 1, True) for number in range(300)]
+    for item in added:
+        sorter.add(item)
+    for (_, _, items), expected, unread in zip(sorter.rows(), sorted(added), range(300, 0, -1), strict=True):
+        assert list(items) == [expected]
+        assert sum(file.stat().st_blocks * 512 for file in tmp_path.iterdir()) < unread * 10_000 + 400_000
