@@ -46,6 +46,7 @@ from rewinddb.server.cluster.follower_feeds import FollowerFeeds
 from rewinddb.server.cluster.members import stretch_list
 from rewinddb.server.cluster.service import ClusterService, raft_config
 from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.cluster.snapshots import Replacement
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.commit import refuse_row_effects
@@ -509,9 +510,13 @@ class Assembly:
         self.readers.fail_feeds(is_stopping=False)
 
     def _state_replaced(self) -> None:
-        """Called after a snapshot has replaced the applied state."""
-        self.readers.restart()
-        if not self.cluster_service.snapshots.is_refilling:
+        """Called after the storage engine was replaced."""
+        replacement = self.cluster_service.snapshots.replacement
+        if replacement is Replacement.REOPENING:
+            self.readers.rows_reopened()
+        else:
+            self.readers.restart()
+        if replacement is Replacement.SNAPSHOT:
             self.storage.checkpoints.replaced()
         self.features.state_replaced()
         self.queries.views.close_all()

@@ -189,6 +189,7 @@ def test_brief_read_error_under_writes_is_no_finding(tmp_path, count, readers):
                     wait_until(lambda conn=conn: servers.write(conn) is None)
             servers.wait_until_sound()
         assert "reopened the rows" in member.process.output
+        assert not re.search(r"starting a replacement.*\n.*reopened the rows", member.process.output)
         assert servers.row_of(member.name)["storage"]["finding"] is None and not (member.folder / "damaged").exists()
 
 

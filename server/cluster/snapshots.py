@@ -20,6 +20,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from enum import Enum, auto
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -100,6 +101,14 @@ class _CachedSnapshot:
         self.expiry: Any = None
 
 
+class Replacement(Enum):
+    """What changes along with the storage engine."""
+
+    SNAPSHOT = auto()  # the rows and the log
+    REFILL = auto()  # only the rows
+    REOPENING = auto()  # neither
+
+
 class SnapshotManager:
     """Creates, serves, receives and installs snapshots. Runs on the reactor thread, except for file I/O.
 
@@ -111,7 +120,7 @@ class SnapshotManager:
 
     Attributes:
         refused_s: when a snapshot was last refused for lack of space.
-        is_refilling: the snapshot that is being installed leaves the log as it is.
+        replacement: why the storage engine is being replaced, or was last.
     """
 
     def __init__(
@@ -150,7 +159,8 @@ class SnapshotManager:
         self._checks = checks
         self._required_bytes, self.refused_s = 0, 0.0
         self._deleting: set[Path] = set()
-        self.is_refilling = self._is_withheld = False
+        self._is_withheld = False
+        self.replacement = Replacement.SNAPSHOT
         self._remove_leftovers()
 
     # -- outgoing snapshots
@@ -376,7 +386,7 @@ class SnapshotManager:
 
     def use_reopened(self, engine: Engine, directory: Path) -> None:
         """Durably switches to another engine with the same rows. Raises RewindError or OSError."""
-        self.is_refilling, before = True, self._data_directory.rows
+        self.replacement, before = Replacement.REOPENING, self._data_directory.rows
         self._data_directory.use_rows(directory.name)
         self._in_joined_thread(partial(_close_and_remove, self._switch(engine), before))
 
@@ -386,7 +396,7 @@ class SnapshotManager:
 
     def install(self, snapshot: Snapshot, done: Done, is_refill: bool = False) -> None:
         """Durably replaces the applied state with a received snapshot, then calls `done`."""
-        self.is_refilling = is_refill
+        self.replacement = Replacement.REFILL if is_refill else Replacement.SNAPSHOT
         _, directory = self._verified.pop(transfer_id_of(snapshot), (0, None))
         if directory is None:
             done(RewindError(f"The snapshot at log index {snapshot.index} was not received before its Raft message."))

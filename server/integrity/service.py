@@ -235,6 +235,7 @@ class IntegrityService:
             try:
                 await node.flusher.flush()
                 if await reopen_rows(server, self._cluster.snapshots, self._ports.open_rows, dropped):
+                    self._ports.stop_readers()  # their checkpoints link the dropped files
                     self._health.rows_reopened(before)
             finally:
                 if self._health.damage is None:

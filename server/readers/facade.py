@@ -118,6 +118,7 @@ class Readers:
         self._supervisor: ReaderSupervisor = supervisor
         self.begin, self.tick, self.reopen = supervisor.begin, supervisor.tick, supervisor.reopen
         self.restart, self.renew_checkpoints = supervisor.restart, supervisor.renew_checkpoints
+        self.rows_reopened = supervisor.rows_reopened
         self.hand_off, self.on_long_step = supervisor.hand_off, supervisor.placement.on_long_step
         self.stop_accepting, self.drain, self.stop = supervisor.stop_accepting, supervisor.drain, supervisor.stop
 
@@ -160,4 +161,4 @@ class NoReaders:
         """There is no reader to notify or to control."""
 
     settled = leadership_changed = publish_time = fail_feeds = on_long_step = _ignore
-    connect = begin = tick = reopen = restart = renew_checkpoints = stop_accepting = stop = _ignore
+    connect = begin = tick = reopen = restart = rows_reopened = renew_checkpoints = stop_accepting = stop = _ignore

@@ -203,6 +203,12 @@ class ReaderSupervisor:
         for reader in self.running:
             reader.end()
 
+    def rows_reopened(self) -> None:
+        """Called when the server has a new engine with the same rows, so that the readers' copies are still valid."""
+        if self.read_load is None:
+            self._shrink_cache()
+        self.renew_checkpoints()
+
     def renew_checkpoints(self) -> None:
         """Makes the readers switch to new checkpoints, which keeps their connections open."""
         self.running.broadcast(MessageKind.RENEW_CHECKPOINT, None)
