@@ -80,7 +80,7 @@ bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and wr
 
 console:  ## builds the web console from console/ (needs node 20 and npm)
 	cd console && npm ci --ignore-scripts --no-audit --no-fund --silent
-	cd console && npm run --silent check && npm run --silent build
+	cd console && npm run --silent check && npm run --silent build -- $(ARGS)
 
 pictures: $(VENV)/.tools  ## the console's pictures in docs/ (needs chromedriver; writes a history of three weeks first)
 	$(BIN)/python -m integration.console.pictures docs/pictures
@@ -91,7 +91,7 @@ docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 
 site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual
-	tar cf - *.md docs conf/*.yaml deploy/haproxy.cfg integration/*/__init__.py integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
+	tar cf - *.md docs conf/*.yaml deploy/haproxy.cfg deploy/alerts.yml integration/*/__init__.py integration/*/*/__init__.py $$(find $(filter-out src/%,$(FOLDERS)) -name DESIGN.md) \
 		| tar xf - -C build/manual
 	$(BIN)/mkdocs build
 

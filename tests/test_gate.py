@@ -93,6 +93,11 @@ def test_edit_that_is_taken_back_during_the_run_leaves_no_result():
     assert gate(shows="test_b.py has no result") == (1, {"command", "a", "b", "c"})
 
 
+def test_job_may_run_in_another_directory():
+    write_test("a", "os.chdir('build')")
+    assert gate(shows="2 passed, 0 failed") == (0, {"command", "a"})
+
+
 def test_selection_from_the_environment_is_refused_and_the_summary_names_the_tree(monkeypatch):
     write_test("a")
     assert gate(shows="uncommitted: .gitignore, test_a.py. Stages: all.")[0] == 0

@@ -31,7 +31,7 @@ def main(arguments):
     if not any(one.startswith("integration") for one in arguments):
         arguments.append("integration")
     os.chdir(directory)
-    options = "-p", "no:twisted", "-o", "addopts=--import-mode=importlib", "--rounds=3", "--cluster-seconds=20"
+    options = "-p", "no:twisted", "-o", "addopts=--import-mode=importlib", "--rounds=3"
     os.execv(sys.executable, [sys.executable, "-m", "pytest", *options, *arguments])
 
 

@@ -57,10 +57,16 @@ class Tree:
         return _digest(self._shared, [(name, self._leaves[name]) for name in sorted(self.read_by(file, patterns))])
 
     def change_times(self, files, patterns=()):
-        """For `is_any_touched`: the times of the inputs that all jobs share, and of the others by job."""
-        shared = {name: time_ns for name, time_ns in self._change_times.items() if name not in self._leaves}
-        own = {file: {name: self._change_times[name] for name in self.read_by(file, patterns)} for file in files}
-        return shared, own
+        """For `is_any_touched`: the times of the inputs that all jobs share, and of the others by job.
+
+        The paths are absolute, because the previous release's tests run in another directory.
+        """
+
+        def times(names):
+            return {str(Path(name).absolute()): self._change_times[name] for name in names}
+
+        own = {file: times(self.read_by(file, patterns)) for file in files}
+        return times(self._change_times.keys() - self._leaves.keys()), own
 
     def read_by(self, file, patterns=()):
         """The test files and pages that match `patterns`, or that `file` imports or names, directly or not."""
