@@ -5,7 +5,6 @@ guide.replace("2026-03-01T12:00:00.417+00:00", guide.ten_minutes_pass())
 
 # %% Point-in-time recovery: after block 4
 guide.follow_backup_guide()
-r.table_drop("contacts").run(conn)  # for the first line of the table
 for command in guide.commands_in_tables():
     guide.sh(command)
 assert r.table("contacts_before").count().run(conn) == 2
