@@ -277,7 +277,8 @@ def test_queries_on_a_row_keep_their_order_whichever_load_ends_first(cold, monke
     while loads:
         loads.pop(rng.randrange(len(loads)))()
     server.serve_until(lambda: all(outcomes) and all(outcome for outcome, _ in reads))
-    assert {key: server.run(table.get(key)["seen"].default([])) for key in expected} == expected
+    written = {key: seen for key, seen in expected.items() if seen}  # the load of any other row would be held
+    assert {key: server.run(table.get(key)["seen"]) for key in written} == written
     assert all(number in outcome[0] for outcome, number in reads)
 
 
