@@ -196,6 +196,7 @@ class Assembly:
             disk_name=self.inherited.disk_name,
             required_bytes=self.cluster_service.snapshots.required_bytes,
             soon=self._loop.call_soon,
+            later=self._loop.call_later,
         )
         self.log_retention = retention = LogRetention(self.store, settings.log.retain_bytes, self.space.log_limit)
         retention.needs.append(self.cluster_service.snapshots.keep_from)

@@ -889,6 +889,11 @@ class RocksEngine(RocksReader):
     def allows_compactions(self) -> bool:
         return self._compacts
 
+    @property
+    def starts_compactions(self) -> bool:
+        """Whether RocksDB may start a compaction at any moment."""
+        return self._is_open and self._compacts and self._has_room
+
     def allow_compactions(self, is_allowed: bool) -> None:
         if is_allowed == self._compacts:
             return

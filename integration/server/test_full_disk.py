@@ -3,8 +3,9 @@
 import os
 import re
 import threading
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from itertools import count
+from pathlib import Path
 
 import pytest
 from rethinkdb import errors, r
@@ -55,7 +56,8 @@ def index_build(conn, rng):
         parts = r.range(8).coerce_to("array")
         EVENTS.index_create(f"i{number}", lambda row: parts.map(lambda at: row["text"].slice(at)), multi=True).run(conn)  # noqa: B023
     wait_until(lambda: FULL_DISKS.count().run(conn), "a full disk")
-    yield from appended_rows(conn, rng)
+    while True:  # in the indexed field, one batch would make entries of twice the size of the reserve
+        yield EVENTS.insert([{"note": text(rng, 5000)} for _ in range(BATCH_BYTES // 5000)])
 
 
 def after_a_large_drop(conn, rng):
@@ -67,6 +69,18 @@ def after_a_large_drop(conn, rng):
     yield from appended_rows(conn, rng)
 
 
+def free_bytes(member):
+    """Includes the history's own files, since writes may borrow from the reserve while those are being deleted."""
+    size = 0
+    for parent, _, names in os.walk(member.disk.visible(member.folder / "checkpoints")):
+        for name in names:
+            with suppress(FileNotFoundError):
+                status = Path(parent, name).stat()
+                size += status.st_size if status.st_nlink == 1 else 0
+    disk = os.statvfs(member.disk.visible(member.disk.folder))
+    return size + disk.f_bavail * disk.f_frsize
+
+
 @contextmanager
 def least_free_bytes(members):
     """Yields a list whose only item is the least free space that any of the disks has had."""
@@ -74,8 +88,7 @@ def least_free_bytes(members):
 
     def watch():
         while not is_over.wait(0.01):
-            disks = [os.statvfs(member.disk.visible(member.disk.folder)) for member in members]
-            least[0] = min(least[0], *(disk.f_bavail * disk.f_frsize for disk in disks))
+            least[0] = min(least[0], *map(free_bytes, members))
 
     thread = threading.Thread(target=watch)
     thread.start()
@@ -140,7 +153,8 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
             done(conn, "backups")
         with least_free_bytes(members) as least:
             orders = fill(conn, rng, way(conn, rng))
-        assert least[0] > reserved_bytes(DISK_MIB << 20) // (2 if size == 1 else 8)  # a follower cannot refuse writes
+        left_share = 2 if size == 1 else 8  # a follower cannot refuse writes
+        assert least[0] > reserved_bytes(DISK_MIB << 20) // left_share, cluster.output()
 
         assert r.table_drop("events").run(conn)["tables_dropped"] == 1
         for member in members:

@@ -40,6 +40,8 @@ FLUSH_DIVISOR: Final = 16  # flush whenever the log grows by 1/N of that sum, si
 SEGMENT_DIVISOR: Final = 8  # a segment ends at 1/N of that sum, since the log is released in whole segments
 MIN_SEGMENT_BYTES: Final = 1 << 20
 MIN_FLUSH_BYTES: Final = 4 << 20
+COMPACTED_BYTES_PER_S: Final = 1 << 30  # more than compactions can write
+MIN_WATCH_S: Final = 0.01
 DISK_NAME: Final = "The disk of this server"
 MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
 
@@ -136,7 +138,7 @@ class DiskSpaceMonitor:
     """The disk space monitor. After `begin`, `tick` must be called every second.
 
     `required_bytes` returns the free space for which a snapshot is waiting, or 0. Writes can use up the reserve in less
-    than a second, so they also cause measurements, which `soon` schedules.
+    than a second, so they also cause measurements, which `soon` schedules. `later` schedules a call after a delay.
 
     Attributes:
         is_short: Writes are refused.
@@ -157,13 +159,16 @@ class DiskSpaceMonitor:
         disk_name: str = DISK_NAME,
         required_bytes: Callable[[], int] = lambda: 0,
         soon: Callable[[Callable[[], None]], object] = lambda call: call(),
+        *,
+        later: Callable[[float, Callable[[], None]], object],
     ) -> None:
         self.on_change: Callable[[], object] = lambda: None
         self.full_quorum: Callable[[], Sequence[str]] = lambda: ()
         self.required_by_drop: Callable[[], int] = lambda: 0
         self._rows = machine
         self._soon = soon
-        self._is_scheduled = False
+        self._later = later
+        self._is_scheduled = self._is_watching = False
         self._data_directory = directory
         self._path = directory.path
         self._store = store
@@ -216,8 +221,27 @@ class DiskSpaceMonitor:
     def _engine(self) -> RocksEngine:
         return cast(RocksEngine, self._rows.engine)
 
+    def _watch_compactions(self) -> None:
+        """Checks the room again before compactions could have used it up, if that may be before the next tick.
+
+        RocksDB starts one compaction after the other, and they free nothing while a checkpoint links their input. Ten
+        of 4 MB, of which each fits, then take 40 MB within a third of a second, with no write to cause a check.
+        """
+        if not self._is_watching and self._engine.starts_compactions:
+            lasts_s = self._engine.room_bytes() / COMPACTED_BYTES_PER_S
+            if lasts_s < 1:
+                self._is_watching = True
+                self._later(max(MIN_WATCH_S, lasts_s), self._check_compactions)
+
+    def _check_compactions(self) -> None:
+        self._is_watching = False
+        if self._engine.starts_compactions:
+            self._engine.fit_compactions()
+            self._watch_compactions()
+
     def _measure(self) -> None:
         self._is_scheduled = False
+        self._watch_compactions()
         try:
             self._data_directory.check()
         except FolderGone as error:

@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import pytest
+from twisted.internet.task import Clock
 
 from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
 from rewinddb.server.data.admission import Shortage
@@ -45,12 +46,19 @@ class World:
         )
         self.set_shortage("")
         self.is_gone, self.fatal = False, []
-        self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None)
+        self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
+        self.clock = Clock()
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
         folder = SimpleNamespace(path="/data", check=self.check)
         self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
         self.space = DiskSpaceMonitor(
-            folder, self.store, machine, self.history, self.fatal.append, lambda path: (self.free, DISK)
+            folder,
+            self.store,
+            machine,
+            self.history,
+            self.fatal.append,
+            lambda path: (self.free, DISK),
+            later=self.clock.callLater,
         )
         self.machine = self.space.machine
         self.error = None
@@ -201,3 +209,18 @@ def test_segment_that_is_long_for_its_disk_ends_once():
     for calls in (["roll"], []):
         world.tick(100_000_000)
         assert world.calls == calls
+
+
+def test_chain_of_compactions_is_paused_between_two_ticks():
+    """A checkpoint links their input, so they take 200 MB a second and free nothing."""
+    world = World()
+    engine = world.engine
+    engine.room_bytes = lambda: world.free - reserved_bytes(DISK)
+    engine.fit_compactions = lambda: setattr(engine, "starts_compactions", engine.room_bytes() > 6_000_000)
+    world.tick(100_000_000)
+    for _ in range(999):
+        world.free -= 200_000 * engine.starts_compactions
+        world.clock.advance(0.001)
+    assert 0 < engine.room_bytes() <= 6_000_000
+    world.tick(2 << 30)
+    assert not world.clock.getDelayedCalls()
