@@ -101,6 +101,16 @@ def _deleted_grantees(conn):
     return set(_locally(grants["user"].distinct()).run(conn)) - set(SYSTEM.table("users")["id"].run(conn))
 
 
+def _has_replicated_functions(conn):
+    """Whether a proxy has its source's indexes and write hooks, for which the manual allows half a minute."""
+    for config in list(SYSTEM.table("table_config").run(conn)):
+        table = r.db(config["db"]).table(config["name"])
+        functions = r.expr([table.index_status()["query"].distinct(), table.get_write_hook()["query"].default(None)])
+        if _locally(functions).run(conn) != functions.run(conn):
+            return False
+    return True
+
+
 def check_recovery(server, conn, password=""):
     """Restores each healthy vault and compares it with the server. Returns how many it has checked."""
     if not healthy_vaults(conn):
@@ -110,6 +120,7 @@ def check_recovery(server, conn, password=""):
         compared, tables = replicated_part, SYSTEM.table("table_config").pluck("db", "name").distinct()
         wait_until(lambda: _locally(tables).run(conn) == tables.run(conn), "the replication of the source's catalog")
         wait_until(lambda: not _deleted_grantees(conn), "the replication of the source's deleted users")
+        wait_until(lambda: _has_replicated_functions(conn), "the replication of the source's indexes")
         password = password if _locally(SYSTEM.table("users").get("admin")["password"]).run(conn) else ""
 
     def compare():
