@@ -77,12 +77,14 @@ class Lifecycle:
         server.drivers.guard_queries(server.readers.memory, server.readers.on_long_step, has_written)
         check_password(server.settings, server.clients.login.needs_password())
         driver = server.settings.driver
+        if server.inherited.sockets:  # a branch's clients have connected already, and do not wait for "Server ready"
+            self._announce_port(server.inherited.sockets[0].getsockname()[1])
+            await server.cluster_service.wait_until_registered()
         try:
             await server.listener.start()
         except OSError as error:
             raise cannot_listen("drivers", "driver", driver.address, driver.port, error) from error
-        server.system_tables.server_info = replace(server.system_tables.server_info, driver_port=server.listener.port)
-        server.cluster_service.announce_ready()
+        self._announce_port(server.listener.port)
         if new_password and not server.features.succession.fence.state.is_current:
             log.warning("the password of admin was not reset, because this cluster is demoted or replaced")
         elif new_password:
@@ -92,6 +94,12 @@ class Lifecycle:
         await server.features.branches.begin()
         server.features.integrity.update_compactions()
         server.is_started = True
+        await server.cluster_service.wait_until_registered()
+
+    def _announce_port(self, port: int) -> None:
+        tables = self._server.system_tables
+        tables.server_info = replace(tables.server_info, driver_port=port)
+        self._server.cluster_service.announce_ready()
 
     async def _write_initial_data(self) -> None:
         """Writes the initial data if this server leads. With several founders, any later leader may do it instead."""

@@ -13,8 +13,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S, ROOT
+from integration.kit.faults.patches import patched
 from integration.kit.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
-from rewinddb.app.server_process import COMMAND, DRIVER_PORT, FREE_PORTS, StartupFailed
+from rewinddb.app.server_process import COMMAND, DRIVER_PORT, FREE_PORTS, ServerProcess, StartupFailed
 from rewinddb.server import VERSION
 
 
@@ -263,3 +264,8 @@ def test_rethinkdb_repl_runs_a_health_check(server):
         return done.returncode
 
     assert [check(1), check(2)] == [0, 1]
+
+
+def test_ready_server_lists_itself_as_a_member(tmp_path):
+    with ServerProcess(tmp_path, command=patched(COMMAND, "late_member_document")) as server, server.connect() as conn:
+        assert r.db("rethinkdb").table("members").count().run(conn) == 1

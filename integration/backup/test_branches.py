@@ -18,6 +18,7 @@ from rethinkdb import errors, r
 from integration.kit.branches import BRANCHES, enter, make
 from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.deployed.deployment import PASSWORD
+from integration.kit.faults.patches import patched
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.replication import follow, in_sync
 from integration.kit.vaults import SYSTEM, moment
@@ -439,6 +440,12 @@ def test_missing_hard_links_are_explained(serve, small_disk):
     small_disk.run("mount", "-t", "tmpfs", "none", str(server.data_dir / "branches"))
     error = refusal(BRANCHES.insert({"name": "a"}), server.connect())
     assert "cannot be linked" in error and "one file system" in error
+
+
+@pytest.mark.not_deployed("it patches its server")
+def test_new_branch_lists_itself_as_a_member(serve):
+    with serve(command=patched(COMMAND, "late_member_document")).connect() as conn, enter(make(conn, "a")) as inside:
+        assert SYSTEM.table("members").count().run(inside) == 1
 
 
 def test_branch_on_follower_has_newest_data(tmp_path):

@@ -257,6 +257,11 @@ class Cluster:
         return self._documents.keys() <= {self.member_id}
 
     @property
+    def is_registering(self) -> bool:
+        """Whether this server has proposed its first member document, and still waits for it."""
+        return self._document_update.is_running and self.member_id not in self._documents
+
+    @property
     def has_responsive_quorum(self) -> bool:
         """Whether this member and those that have reported recently are a quorum."""
         return self._is_quorum({self.member_id, *filter(self.status_of, self._node.core.others)})

@@ -84,6 +84,7 @@ still allows 100 MiB/s at a round-trip time of 10 ms.
 """
 LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
 POLL_INTERVAL_S: Final = 0.05
+REGISTRATION_POLL_S: Final = 0.002  # it takes one sync of the log, and delays each new branch
 CHECKS_LOGINS: Final = "forwarded logins"
 CHECKS_CHAINS: Final = "chained writes"
 CHECKS_STORAGE: Final = "refills"
@@ -389,6 +390,11 @@ class ClusterService:
     def announce_ready(self) -> None:
         """Reports to the other members that this server accepts clients."""
         self.cluster.every_second()
+
+    async def wait_until_registered(self) -> None:
+        """Waits for the document that `announce_ready` has proposed on a new server. Until then, `members` is empty."""
+        while self.cluster.is_registering:
+            await self.sleep(REGISTRATION_POLL_S)
 
     def create_departures(self, archive: departure.LogArchive) -> departure.Departures:
         """Must be called once, before the server runs."""
