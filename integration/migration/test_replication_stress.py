@@ -153,6 +153,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, 
         for fault in faults:
             if fault == "overflow":
                 with source.connect() as there:  # otherwise, the recovery from an earlier fault could copy the row
+                    DELETED.wait().run(there)  # a restarted RethinkDB listens before its tables are available
                     DELETED.insert({"id": DROPPED_KEY - 1}).run(there)
                 wait_until(lambda: DELETED.get(DROPPED_KEY - 1).run(conn), "a row after the earlier faults")
                 in_sync(conn, "shop.counted", "shop.deleted")
