@@ -129,9 +129,9 @@ def test_errors_name_the_database_of_a_table(shop, conn, tmp_path):
     assert f"--by {shop.name}" in shop.reader("writes", expect=1).stderr
 
 
-def test_queries_and_status_fit_a_terminal(shop, monkeypatch):
+def test_queries_and_status_fit_a_terminal(shop, conn, monkeypatch):
     for module, command in (("queries", "queries"), ("members", "status")):
         monkeypatch.setattr(f"rewinddb.cli.{module}.terminal_width", lambda: 100)
         lines = shop.admin(command).stdout.splitlines()
         assert max(len(line) for line in lines[:5]) <= 100 and not lines[0].endswith("QUERY")
-    assert "STALL" not in lines[0]
+    assert ("STALL" in lines[0]) == (SYSTEM.table("members").count().run(conn) > 1)
