@@ -4,6 +4,7 @@ import json
 import random
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 from rethinkdb import errors, r
@@ -12,9 +13,11 @@ from integration.kit.branches import enter, make
 from integration.kit.byte_search import files_with
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, free_port_range
+from integration.kit.faults.patches import patched
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped, vault
 from integration.kit.waiting import wait_until
+from rewinddb.app.server_process import COMMAND
 from rewinddb.backup.vaults.format.sealing import read_key_file
 from rewinddb.model.keys import primary_key_bytes
 
@@ -508,3 +511,12 @@ def test_cluster_erases_across_failover_and_purges_every_member(tmp_path):
         assert vault(conn)["state"] == "ok"
     finally:
         cluster.close()
+
+
+def test_purge_waits_for_the_first_report_of_a_new_member(tmp_path):
+    with closing(Cluster(tmp_path, commands=[patched(COMMAND, "late_shared_status")])) as cluster:
+        conn = cluster.add().connect()
+        r.table_create("people").run(conn)
+        PEOPLE.insert({"id": KEY}).run(conn)
+        cluster.add()
+        assert done(conn, "erasures", table="test.people", key=KEY, purge=True)["state"] == "successful"

@@ -92,6 +92,7 @@ class ErasureRunner:
         counted = _CountedVersions()
         covered, _ = await self._preview(job, past, keys, counted, past.is_unread)
         if row.purge:
+            await self._wait_for_first_reports(job)
             self._check_purge([*unread, *await self._wait_for_room(job, covered)])
         if row.dry_run:
             if backups.replicated is not None:
@@ -248,6 +249,15 @@ class ErasureRunner:
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
             yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=False)
             yield from remains.in_deleted_objects(vault)
+
+    async def _wait_for_first_reports(self, job: Job[ErasureJob]) -> None:
+        """A member that has just started is reachable, but takes a second or so to report its state."""
+        cluster, seconds = self._server.cluster, self._backups.launcher.seconds
+        until_s = seconds() + MEMBER_TIMEOUT_S
+        for member_id in self._member.names():
+            while self._member.state_of(member_id) is None and cluster.status_of(member_id) and seconds() < until_s:
+                job.check_cancelled()
+                await self._backups.context.sleeper.sleep(POLL_S)
 
     async def _wait_for_room(self, job: Job[ErasureJob], table_ids: Collection[int]) -> list[str]:
         """Names the members that lack the disk space for a purge, even after the running compactions."""
