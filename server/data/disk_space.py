@@ -236,7 +236,8 @@ class DiskSpaceMonitor:
     def _check_compactions(self) -> None:
         self._is_watching = False
         if self._engine.starts_compactions:
-            self._engine.fit_compactions()
+            if self._engine.sizes()["running_compactions"]:  # smaller sizes can start a flush, which needs space too
+                self._engine.fit_compactions()
             self._watch_compactions()
 
     def _measure(self) -> None:

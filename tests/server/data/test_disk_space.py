@@ -215,6 +215,7 @@ def test_chain_of_compactions_is_paused_between_two_ticks():
     """A checkpoint links their input, so they take 200 MB a second and free nothing."""
     world = World()
     engine = world.engine
+    engine.sizes = lambda: {"running_compactions": 1}
     engine.room_bytes = lambda: world.free - reserved_bytes(DISK)
     engine.fit_compactions = lambda: setattr(engine, "starts_compactions", engine.room_bytes() > 6_000_000)
     world.tick(100_000_000)
