@@ -138,6 +138,7 @@ def test_standby_claims_nothing_until_it_could_serve(serve, main, tmp_path):
     assert "Give the key file" in without_key and "cluster=" not in without_key
 
 
+@pytest.mark.no_recovery_check("what its vault held before it got a key stays unencrypted")
 def test_key_that_protects_nothing_or_recovers_nothing_is_critical(serve, main, tmp_path):
     key, other = (str(tmp_path / name) for name in ("key", "other"))
     for file in (key, other):
