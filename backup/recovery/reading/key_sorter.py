@@ -130,6 +130,6 @@ def _read_frames(file: Path) -> Iterator[list[RowWrite]]:
         freed = 0
         while head := handle.read(LENGTH_BYTES):
             yield _DECODER.decode(zstandard.decompress(handle.read(int.from_bytes(head, "big"))))
-            if (position := handle.tell()) - freed >= HOLE_BYTES:
-                punch_hole(handle.fileno(), freed, position)
-                freed = position
+            if (offset := handle.tell()) - freed >= HOLE_BYTES:
+                punch_hole(handle.fileno(), freed, offset)
+                freed = offset
