@@ -51,7 +51,8 @@ class Acceptor:
         self._protocol_factory = protocol_factory
         self._hand_off = hand_off
         self._may_use_reserve = may_use_reserve
-        self.adopting: set[asyncio.Task[Any]] = set()  # for the connections whose protocol is not yet connected
+        self._adoptions: dict[asyncio.Task[Any], socket.socket] = {}
+        self.adopting: set[socket.socket] = set()  # the connections whose protocol is not yet connected
         self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # by listening socket
         self._starting_tasks: set[asyncio.Task[None]] = set()
         self._uses_loop_server = False
@@ -156,13 +157,21 @@ class Acceptor:
 
     def adopt(self, connection: socket.socket, protocol_factory: Callable[[], Any] | None = None) -> None:
         """Serves a socket that was accepted explicitly, or by another process."""
+
+        def build_protocol() -> Any:
+            # The loop schedules `connection_made` right behind this call. The task ends two iterations later, and a
+            # connection that stayed in `adopting` until then would count twice when the next one is placed.
+            self._loop.call_soon(self.adopting.discard, connection)
+            return (protocol_factory or self._protocol_factory)()
+
         connection.setblocking(False)  # noqa: FBT003
-        connecting = self._loop.connect_accepted_socket(protocol_factory or self._protocol_factory, connection)
-        self.adopting.add(task := self._loop.create_task(connecting))
+        self.adopting.add(connection)
+        task = self._loop.create_task(self._loop.connect_accepted_socket(build_protocol, connection))
+        self._adoptions[task] = connection
         task.add_done_callback(self._adopted)
 
     def _adopted(self, task: asyncio.Task[Any]) -> None:
-        self.adopting.remove(task)
+        self.adopting.discard(self._adoptions.pop(task))
         if not task.cancelled() and (error := task.exception()) is not None:
             log.info("connection closed before it could be served: %s", error)
 

@@ -124,8 +124,7 @@ def test_connections_in_transit_to_a_dead_reader_are_served(start):
     os.kill(reader["pid"], signal.SIGSTOP)
     with ThreadPoolExecutor(8) as threads:
         connecting = [threads.submit(server.connect) for _ in range(8)]
-        # The split of a burst is only roughly even, but the server keeps a second one only after it has passed one on.
-        wait_until(lambda: sum(connection.done() for connection in connecting) >= 2, "the server's share")
+        wait_until(lambda: sum(connection.done() for connection in connecting) >= 4, "the server answers half of them")
         assert not all(connection.done() for connection in connecting)
         os.kill(reader["pid"], signal.SIGKILL)
         for connection in connecting:
