@@ -43,6 +43,7 @@ MIN_FLUSH_BYTES: Final = 4 << 20
 COMPACTED_BYTES_PER_S: Final = 1 << 30  # more than compactions can write
 MIN_WATCH_S: Final = 0.01
 DISK_NAME: Final = "The disk of this server"
+RESUME_TICKS: Final = 10  # seconds that writes wait for the storage engine, which looks for free space every 5
 MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
 
 
@@ -338,8 +339,13 @@ class DiskSpaceMonitor:
             self._store.drop_spares()
         if not self._store.is_out_of_space or self.free_bytes < reserved_bytes(self._disk_bytes) * RESUME_FACTOR:
             self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
-        if shortage is Shortage.REFUSES_ALL:  # fail the waiting writes instead of blocking them indefinitely
+        if shortage is Shortage.REFUSES_ALL and not self._is_engine_resuming():  # or writes would wait indefinitely
             self._node.fail_waiters(self._node.core.raft_term, self._shortage)
+
+    def _is_engine_resuming(self) -> bool:
+        """Whether the waiting writes have only met the error of an earlier flush, and the space is back."""
+        has_space = not self._store.is_out_of_space and self.free_bytes >= margin_bytes(self._disk_bytes)
+        return has_space and self._stalled_ticks < RESUME_TICKS
 
     def _log_bytes(self) -> int:
         return sum(segment.end for segment in self._store.segments)

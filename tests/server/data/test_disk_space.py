@@ -225,3 +225,14 @@ def test_chain_of_compactions_is_paused_between_two_ticks():
     assert 0 < engine.room_bytes() <= 6_000_000
     world.tick(2 << 30)
     assert not world.clock.getDelayedCalls()
+
+
+@pytest.mark.parametrize(("free", "waited_s"), [(0, 0), (100_000_000, 10)])
+def test_writes_wait_for_the_engine_only_if_the_space_is_back(free, waited_s):
+    world = World()
+    world.error = NoSpace("No space left on device")
+    for second in range(waited_s + 1):
+        with pytest.raises(Overloaded):
+            world.machine.apply([])
+        world.tick(free)
+        assert (("give up", 3) in world.calls) == (second == waited_s)
