@@ -18,6 +18,7 @@ MIN_FILE_BYTES: Final = 1 << 20
 MAX_FILE_BYTES: Final = 64 << 20  # RocksDB's default, as are the two numbers of files below
 FIRST_LEVEL_FILES: Final = 4
 MAX_COMPACTED_FILES: Final = 25
+MAX_COMPACTED_SMALLEST_FILES: Final = 4
 FILES_IN_ROOM: Final = 64
 GROWTH_FACTOR: Final = 4  # files grow again only by this much, since the free space swings with the log
 AMPLE_ROOM_BYTES: Final = 16 << 30  # more than any compaction takes
@@ -37,10 +38,18 @@ def file_bytes_for(room_bytes: int, present_bytes: int) -> int:
 
 def size_options(file_bytes: int, max_memtable_bytes: int) -> dict[str, str]:
     """RocksDB's options for files of this size."""
+    # RocksDB widens a compaction to all files that lie over the same lower files, up to twice `max_compaction_bytes`.
+    # If a new index lies within the key range of one older file, the choice of `b` takes `a` to `w` along:
+    #
+    #   level 5     [a] [b] [c] ... [w]
+    #   level 6   [---------------------]
+    #
+    # Twice 25 files fit in a room of 64. But the smallest files do not shrink with the room, so fewer are merged.
+    compacted_files = MAX_COMPACTED_FILES if file_bytes > MIN_FILE_BYTES else MAX_COMPACTED_SMALLEST_FILES
     sizes = {
         "target_file_size_base": file_bytes,
         "max_bytes_for_level_base": FIRST_LEVEL_FILES * file_bytes,
-        "max_compaction_bytes": MAX_COMPACTED_FILES * file_bytes,
+        "max_compaction_bytes": compacted_files * file_bytes,
         "write_buffer_size": min(max_memtable_bytes, 2 * file_bytes),
     }
     return {name: str(size) for name, size in sizes.items()}
@@ -58,7 +67,7 @@ def next_compaction_bytes(files: Collection[StoredFile], base_level: int) -> int
     """The input of the largest compaction that RocksDB may start next.
 
     It merges all of level 0 into `base_level`. From any other level, it takes the file that overlaps the least for its
-    size.
+    size. It may add that file's neighbors, which `size_options` limits.
     """
     levels = _levels(files, base_level)
     sizes = [_level0_bytes(files, levels[0])]

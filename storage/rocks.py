@@ -728,6 +728,7 @@ class RocksEngine(RocksReader):
         batch[APPLIED_KEY] = applied_index.to_bytes(APPLIED_BYTES, "big")
         self._unchecked_bytes -= batch.size_in_bytes()
         if self._unchecked_bytes < 0:
+            self._unchecked_bytes = MAX_UNCHECKED_BYTES
             self.fit_compactions()
             self.on_growth()
             if self._is_compaction_short_of_room():
@@ -906,7 +907,8 @@ class RocksEngine(RocksReader):
         Writes call it. Call it every second as well, since other files change the free space too.
         """
         room = self.room_bytes()
-        self._unchecked_bytes = max(MIN_UNCHECKED_BYTES, min(room // ROOM_CHECKS, MAX_UNCHECKED_BYTES))
+        # Only a write renews its allowance. If frequent calls did, no write would ever check whether it has to stall.
+        self._unchecked_bytes = min(self._unchecked_bytes, max(MIN_UNCHECKED_BYTES, room // ROOM_CHECKS))
         if (file_bytes := file_bytes_for(room, self._file_bytes)) != self._file_bytes:
             self._file_bytes = file_bytes
             self._apply_options()  # first, because that may move the base level
