@@ -99,10 +99,12 @@ def least_free_bytes(members):
         thread.join()
 
 
-def fill(conn, rng, writes):
+def fill(conn, rng, way):
     """Writes until the disk stays full. Returns the acknowledged orders, which take up to a quarter of the bytes."""
-    orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // 3)), 0
-    for write in writes:
+    # With more of them, the disk may lack the room to rewrite the files that they share with the dropped table.
+    filled_tables = 2 if way is after_a_large_drop else 1
+    orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // 3 // filled_tables)), 0
+    for write in way(conn, rng):
         order = {"id": text(rng, 16), "text": text(rng, order_bytes)}
         try:
             assert not write.run(conn, durability=rng.choice(("hard", "soft")))["errors"]
@@ -152,7 +154,7 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
             add_vault(conn, (tmp_path / "vault").as_uri())
             done(conn, "backups")
         with least_free_bytes(members) as least:
-            orders = fill(conn, rng, way(conn, rng))
+            orders = fill(conn, rng, way)
         left_share = 2 if size == 1 else 8  # a follower cannot refuse writes
         assert least[0] > reserved_bytes(DISK_MIB << 20) // left_share, cluster.output()
 
