@@ -82,6 +82,7 @@ def test_periodic_checks_do_not_postpone_those_of_writes(tmp_path):
     assert len(checked_at) in (3, 4)
 
 
+@pytest.mark.slow
 def test_compaction_does_not_take_all_files_over_one_older_file(tmp_path):
     """A new index lies between two keys of an older file."""
     rng = random.Random(1)
