@@ -32,7 +32,7 @@ ANY_FILE: Final = ""
 ANY_SEGMENT: Final = "*.wal"
 START: Final = Position()
 RECHECK_S: Final = 2.0  # the least time between two checks of suspicions
-RECHECK_FACTOR: Final = 10  # and its least ratio to the duration of the first
+RECHECK_FACTOR: Final = 10  # and its least ratio to the duration of the first, while the node applies its log
 RECOVERY_POLL_S: Final = 15.0  # between two reads of a file whose I/O error has become a finding
 
 
@@ -105,8 +105,18 @@ class StorageHealth:
             else:
                 self.passed_failure = failure if self.damage is None else None
             if self.damage is None:
-                await self._runner.sleep(max(RECHECK_S, RECHECK_FACTOR * (seconds() - began_s)))
+                await self._pause_after_check(seconds() - began_s)
         self._suspects.clear()
+
+    async def _pause_after_check(self, check_s: float) -> None:
+        """Limits the share of time that checks take, unless the node waits for the next one."""
+        # A volume may hang for 30 s before it fails a read, so the check of that error takes 30 s too. If the error has
+        # also paused the node, a pause of ten times that would refuse writes for five minutes after the volume is back.
+        node, seconds = self._server.node, self._server.launcher.seconds
+        until_s = seconds() + RECHECK_FACTOR * check_s
+        await self._runner.sleep(RECHECK_S)
+        while node.damage is None and (left_s := until_s - seconds()) > 0:
+            await self._runner.sleep(min(left_s, RECHECK_S))
 
     async def check(
         self,
