@@ -83,7 +83,7 @@ class CheckpointDirectory:
         self.terms: TermRuns = _read_terms(self._terms_file)
         self._stored_terms = self.terms
 
-    def _ensure_directory(self, folder: Path) -> None:
+    def ensure_directory(self, folder: Path) -> None:
         """Creates a missing directory and syncs its parents, so that its contents survive a power loss."""
         if not folder.exists():
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -104,7 +104,7 @@ class CheckpointDirectory:
     def begin(self) -> Path:
         """Returns the directory for the next checkpoint. Raises RewindError if hard links do not work."""
         new = self.path / NEW_DIR
-        self._ensure_directory(self.path)
+        self.ensure_directory(self.path)
         shutil.rmtree(new, ignore_errors=True)
         self.check_links(self.path)
         return new
@@ -213,7 +213,7 @@ class CheckpointDirectory:
             return False
         path = self._log_directory / segment.path.name
         try:
-            self._ensure_directory(self._log_directory)
+            self.ensure_directory(self._log_directory)
             self._save_terms()
             segment.path.rename(path)
             sync_path(self._log_directory)

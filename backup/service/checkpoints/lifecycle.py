@@ -138,7 +138,7 @@ class CheckpointManager:
         self.check_links = directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._protected_bytes = 0  # of that size, the part that the repair of accidents needs
-        self._start = WindowStart(directory.path)
+        self._start = WindowStart(directory.path, directory.ensure_directory)
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from enum import Enum
 from pathlib import Path
 from typing import Final
@@ -31,7 +32,8 @@ class Reason(Enum):
 class WindowStart:
     """Follows the oldest checkpoint of the directory `path`."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, ensure_directory: Callable[[Path], None]) -> None:
+        self._ensure_directory = ensure_directory
         self._file = path / REASON_FILE
         self._oldest: Checkpoint | None = None
         try:
@@ -51,6 +53,7 @@ class WindowStart:
         if reason is not self._reason:
             self._reason = reason
             try:
+                self._ensure_directory(self._file.parent)  # a new member has no checkpoint yet
                 write_atomically(self._file, reason.name.encode())
             except OSError as error:
                 log.info("could not record why history was deleted: %s", error)

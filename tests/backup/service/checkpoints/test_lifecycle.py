@@ -568,3 +568,9 @@ def test_checkpoint_is_not_offered_once_its_log_is_deleted(server):
     server.release_log()
     assert server.checkpoints.oldest is None
     assert server.checkpoints.retained().checkpoints == ()
+
+
+def test_new_member_remembers_that_it_began_with_a_snapshot(server):
+    server.install_snapshot(100)
+    server.again()
+    assert "received a snapshot" in server.checkpoints.describe_start()
