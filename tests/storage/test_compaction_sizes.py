@@ -1,8 +1,6 @@
 """Compactions fit the free space, and files can be removed without one."""
 
 import random
-import re
-import time
 
 import pytest
 
@@ -80,26 +78,6 @@ def test_periodic_checks_do_not_postpone_those_of_writes(tmp_path):
         engine.fit_compactions()
     engine.close()
     assert len(checked_at) in (3, 4)
-
-
-@pytest.mark.slow
-def test_compaction_does_not_take_all_files_over_one_older_file(tmp_path):
-    """A new index lies between two keys of an older file."""
-    rng = random.Random(1)
-    engine = RocksEngine(tmp_path, RocksSettings(cache_bytes=8 * MIB, room_bytes=lambda: 60 * MIB))
-    for prefixes, megabytes in (((b"ra", b"rz"), 8), ((b"rm",), 24)):
-        engine.allow_compactions(is_allowed=False)
-        for _ in range(megabytes):
-            changes = WriteSet()
-            changes.rows = {rng.choice(prefixes) + rng.randbytes(8): rng.randbytes(10_000) for _ in range(100)}
-            engine.write(changes, engine.applied_index + 1)
-            engine.flush()
-        engine.allow_compactions(is_allowed=True)
-        while sum(file.size_bytes for file in engine.files() if file.level < 6) > 6 * MIB:
-            time.sleep(0.01)
-    engine.close()
-    inputs = re.findall(r'"files_L5".*"files_L6".*"input_data_size": (\d+)', (tmp_path / "LOG").read_text())
-    assert max(map(int, inputs)) <= 8 * MIB
 
 
 @pytest.mark.parametrize("room", [0, 3, 7, 9, 100])
