@@ -847,8 +847,8 @@ class RocksEngine(RocksReader):
             with self._closing:
                 if not self._is_open:  # as when a snapshot replaces it
                     raise Overloaded("the storage engine was closed before its checkpoint was taken")
-                if self._has_room and self._level0_files() + 1 >= SLOWDOWN_FILES:
-                    # or it would block holding the GIL
+                # RocksDB would wait for a compaction while it holds the GIL. It waits for none that is disabled.
+                if self.starts_compactions and self._level0_files() + 1 >= SLOWDOWN_FILES:
                     raise Overloaded("the storage engine is behind with its compactions")
                 self._create_checkpoint(directory)
             log_index = self.applied_index

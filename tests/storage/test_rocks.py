@@ -385,6 +385,15 @@ def test_checkpoint_is_refused_when_compactions_lag(
         assert other.submit(engine.checkpoint, tmp_path / "copy").result() == 2
 
 
+def test_checkpoint_is_not_refused_for_compactions_that_are_disabled(engine: RocksEngine, tmp_path: Path) -> None:
+    """A single server takes its first checkpoint before it allows them, whatever backlog its last run has left."""
+    engine.allow_compactions(is_allowed=False)
+    for index in range(1, rocks.SLOWDOWN_FILES + 1):
+        engine.write(rows_of(1), index)
+        engine.flush()
+    assert engine.checkpoint(tmp_path / "copy") == rocks.SLOWDOWN_FILES
+
+
 def test_checkpoint_of_a_closed_engine_is_not_reported_as_damage(engine: RocksEngine, tmp_path: Path) -> None:
     engine.close()
     with pytest.raises(Overloaded, match="closed"):

@@ -53,6 +53,7 @@ DAY_MS: Final = 86_400_000
 MEASURE_INTERVAL_S: Final = 30.0  # interval between disk usage measurements
 RETRY_S: Final = 300.0  # after a failure
 BUSY_POLL_S: Final = 0.1
+START_ATTEMPTS: Final = 3  # at the first checkpoint, while the storage engine is behind
 FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
 MAX_FREE_BYTES: Final = 4 << 30  # but at most this much,
 RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
@@ -175,7 +176,10 @@ class CheckpointManager:
 
         Call before `tick`, and before serving: a write that precedes the first checkpoint cannot be undone.
         """
-        if not self.available and self._is_due(self._clocks.seconds()):
+        # An attempt begins with a flush, which waits for compactions. Its own file can be the one too many.
+        for _ in range(START_ATTEMPTS):
+            if self.available or not self._is_due(self._clocks.seconds()):
+                return
             await self._attempt(self._take)
             if self.available:
                 self._taken_s = self._clocks.seconds()
