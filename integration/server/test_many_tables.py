@@ -13,9 +13,11 @@ from rewinddb.app.server_process import ServerProcess
 MAX_STALL_MS = 200  # of CPU time: a third of the default election timeout
 
 
+@pytest.mark.alone
 @pytest.mark.timeout(3600)
 @pytest.mark.no_recovery_check("it runs a drill and restores every table")
 def test_no_operation_stalls_a_member(tmp_path):
+    """It runs alone, because the longest stall is near the limit, and CPU times vary on an overloaded machine."""
     with closing(Deployment(tmp_path, is_proxied=False, has_web=True)) as deployment:
         customers = Customers(deployment.deploy())
         customers.grow(3000)

@@ -49,7 +49,12 @@ def load(conn, megabytes):
         T.insert([{"text": token_urlsafe(10_000), "note": None} for _ in range(100)]).run(conn)
 
 
+@pytest.mark.alone
 def test_backup_drill_restore_and_standby_finish_over_a_slow_link(start, tmp_path, s3):  # noqa: F811
+    """It runs alone, because the drill has a low priority, and can wait for a core longer than the shortened timeout.
+
+    Half of that timeout passes anyway before the first block arrives, since the prefetched blocks share the link.
+    """
     options, url, options_file = s3[0], f"s3://{BUCKET}/slow", tmp_path / "options.json"
     settings = {"backup": {"stall_timeout_ms": 1000 * STALL_TIMEOUT_S}}
     (config := tmp_path / "server.yaml").write_text(json.dumps(settings))
