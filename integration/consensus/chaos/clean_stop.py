@@ -13,6 +13,8 @@ from integration.kit.vaults import restored_server
 
 MAX_ATTEMPTS = 3
 ARCHIVED = "after a clean stop, the vault has every acknowledged write"
+NEW_LEADER = re.compile(r"member \d+ is the leader$", re.MULTILINE)
+"""Each member logs this once for each election. The winner also logs "member 3 is the leader in term 12"."""
 
 
 def stop_and_restore(history, cluster):
@@ -21,7 +23,7 @@ def stop_and_restore(history, cluster):
     for attempt in itertools.count(1):
         cluster.wait_until_healthy()
         outputs = _stop_under_load(history, cluster, rng, acknowledged, attempt)
-        if not _was_disturbed(outputs):
+        if not was_disturbed(outputs):
             break
         history.note("  an unplanned election or step-down has disturbed the stop")
         require(attempt < MAX_ATTEMPTS, ARCHIVED, outputs)
@@ -72,7 +74,8 @@ def _stop_under_load(history, cluster, rng, acknowledged, attempt):
     return ["\n".join(server.process.lines[start:]) for server, start in zip(members, printed, strict=True)]
 
 
-def _was_disturbed(outputs):
-    elections = max(len(re.findall(r"member \d+ is the leader", output)) for output in outputs)
+def was_disturbed(outputs):
+    """Whether the servers' output shows an election that no transfer explains, or a vault that was left behind."""
+    elections = max(len(NEW_LEADER.findall(output)) for output in outputs)
     transfers = sum(output.count("transferring leadership") for output in outputs)
     return elections > transfers or any(re.search(r"warning .* may lack", output) for output in outputs)
