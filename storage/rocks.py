@@ -847,7 +847,8 @@ class RocksEngine(RocksReader):
             with self._closing:
                 if not self._is_open:  # as when a snapshot replaces it
                     raise Overloaded("the storage engine was closed before its checkpoint was taken")
-                # RocksDB would wait for a compaction while it holds the GIL. It waits for none that is disabled.
+                # A checkpoint flushes, which adds a file to level 0. If that reaches the limit, RocksDB first waits for
+                # a compaction, and holds the GIL meanwhile. It does not wait while compactions are disabled.
                 if self.starts_compactions and self._level0_files() + 1 >= SLOWDOWN_FILES:
                     raise Overloaded("the storage engine is behind with its compactions")
                 self._create_checkpoint(directory)

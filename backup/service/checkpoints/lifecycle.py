@@ -53,7 +53,7 @@ DAY_MS: Final = 86_400_000
 MEASURE_INTERVAL_S: Final = 30.0  # interval between disk usage measurements
 RETRY_S: Final = 300.0  # after a failure
 BUSY_POLL_S: Final = 0.1
-START_ATTEMPTS: Final = 3  # at the first checkpoint, while the storage engine is behind
+START_ATTEMPTS: Final = 3  # how often a starting server asks for its first checkpoint, if the engine refuses it
 FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
 MAX_FREE_BYTES: Final = 4 << 30  # but at most this much,
 RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
@@ -176,13 +176,20 @@ class CheckpointManager:
 
         Call before `tick`, and before serving: a write that precedes the first checkpoint cannot be undone.
         """
-        # An attempt begins with a flush, which waits for compactions. Its own file can be the one too many.
+        # The engine refuses a checkpoint while level 0 has too many files. Each attempt first flushes, which waits for
+        # compactions but also adds a file. So an attempt can be refused by that file alone, and the next one succeed.
         for _ in range(START_ATTEMPTS):
             if self.available or not self._is_due(self._clocks.seconds()):
                 return
             await self._attempt(self._take)
             if self.available:
                 self._taken_s = self._clocks.seconds()
+                return
+        log.warning(
+            "starting without a checkpoint after %d attempts; writes that precede the first checkpoint cannot be "
+            "undone from this server's local history",
+            START_ATTEMPTS,
+        )
 
     @property
     def oldest(self) -> Checkpoint | None:

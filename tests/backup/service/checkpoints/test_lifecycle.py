@@ -266,8 +266,8 @@ def test_snapshot_invalidates_earlier_checkpoints(server):
     assert server.kept == [500]
 
 
-@pytest.mark.parametrize(("refusals", "kept"), [(1, [500]), (100, [])])
-def test_start_repeats_a_refused_checkpoint_but_not_forever(server, monkeypatch, refusals, kept):
+@pytest.mark.parametrize(("refusals", "kept"), [(1, [500]), (2, [500]), (100, [])])
+def test_start_repeats_a_refused_checkpoint_but_not_forever(server, monkeypatch, caplog, refusals, kept):
     server.install_snapshot(500)
     real, errors = server.machine.checkpoint, [Overloaded("it is behind")] * refusals
 
@@ -279,6 +279,8 @@ def test_start_repeats_a_refused_checkpoint_but_not_forever(server, monkeypatch,
     monkeypatch.setattr(server.machine, "checkpoint", checkpoint)
     assert ensureDeferred(server.checkpoints.start_history()).result is None
     assert server.kept == kept
+    levels = [record.levelname for record in caplog.records if "without a checkpoint" in record.message]
+    assert levels == ([] if kept else ["WARNING"])
 
 
 def test_history_starts_before_the_first_write_if_the_log_is_incomplete(server):
