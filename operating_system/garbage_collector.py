@@ -13,7 +13,7 @@ from __future__ import annotations
 import gc
 import sys
 from collections.abc import Callable
-from typing import Final
+from typing import Final, TypeVar
 
 THRESHOLDS: Final = (50_000, 5, 200)  # a generation 1 collection scans 250,000 objects of a large query in 10 ms
 MAX_UNFROZEN: Final = 10_000  # objects; fewer are scanned again, so that a quiet process freezes nothing
@@ -23,6 +23,9 @@ SMALL_HEAP: Final = 400_000  # objects, including those from startup
 DOUBLED_TICKS: Final = 60  # for which the heap must stay doubled, since a large query doubles it too
 MAX_TRANSFER_TICKS: Final = 30
 URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
+LARGE_TREE_BYTES: Final = 256 << 10
+
+T = TypeVar("T")
 
 
 def _count_unfrozen() -> int:
@@ -74,6 +77,23 @@ class GarbageCollector:
                 return
         gc.freeze()
         self._has_frozen = True
+
+    def load_tree(self, decode: Callable[[bytes], T], encoded: bytes) -> T:
+        """Returns `decode(encoded)`, which must have no cycles. The objects of a large result are frozen unscanned.
+
+        For the definitions of 3,000 tables, the scans would take three times as long as decoding their JSON.
+        """
+        if len(encoded) < LARGE_TREE_BYTES or not self._is_started:
+            return decode(encoded)
+        self.step()
+        gc.collect()  # the few objects that `step` has left, so that no garbage is frozen
+        gc.disable()
+        try:
+            return decode(encoded)
+        finally:
+            gc.freeze()
+            gc.enable()
+            self._has_frozen = True
 
     def tick(self, clients: int, memory_share: float, prepare_pause: Callable[[bool], bool]) -> None:
         """Collects what is due. Call every second.

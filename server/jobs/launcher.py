@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.server.host.heap import MALLOC_ENVIRONMENT
 from rewinddb.server.jobs.activity import BUSY
 from rewinddb.server.jobs.fork_client import ForkClient
@@ -150,7 +151,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
 
     def _on_line(self, line: bytes) -> None:
         try:
-            message = json.loads(line)
+            message = COLLECTOR.load_tree(json.loads, line)
             kind = message["event"]
         except (ValueError, KeyError, TypeError):  # printed by a library
             log.warning("ignoring unexpected output of a worker process: %r", line[:200])
