@@ -1,6 +1,6 @@
 """The catalog: the databases, tables, indexes and system documents that exist at one log index.
 
-Invariant: it changes only through `apply`, one effect at a time, so every server and every restore gets the same
+Invariant: every change is the result of `apply`, one effect at a time, so every server and every restore gets the same
 catalog. Storage keys use short numeric IDs (`table_id`, `index_id`); drivers see UUIDs.
 """
 
@@ -157,9 +157,15 @@ class Catalog:
         """A copy to which other effects may be applied."""
         return _Fork(self.snapshot())
 
-    def reuse_as_snapshot(self, fork: Catalog) -> None:
-        """Saves the next snapshot its work, given a fork that has had the same effects and will get no others."""
+    def catch_up(self, fork: Catalog, document_effects: int) -> None:
+        """Copies the system documents of a fork, which is much faster than applying their effects again.
+
+        The fork must have had the same effects as this catalog, plus `document_effects` on system documents. It
+        becomes the next snapshot, so it must get no others.
+        """
+        self.revision += document_effects
         assert fork.revision == self.revision
+        self.system.update({name: documents.copy() for name, documents in fork.system.items()})
         self._snapshot = fork
         self._since_snapshot.clear()
 

@@ -57,9 +57,10 @@ class CatalogEntry:
     """One such entry. `before` is called with each effect before `catalog` has it.
 
     Attributes:
-        steps: Exhausting it completes `changes` and `effects`.
-        effects: Those that are not obsolete.
-        unreported: The same, for listeners. The first change of each system collection leads, since services
+        steps: Exhausting it completes `changes` and the next three attributes.
+        schema_effects: The effects on databases, tables and indexes that are not obsolete.
+        document_effects: The number of effects on system documents, whose results are copied from the fork.
+        unreported: Both kinds, for listeners. The first change of each system collection leads, since services
             such as the protection of replicated tables must learn of it at once.
         retired: The state of dropped tables, which is freed in steps, since compiled indexes have many objects.
     """
@@ -70,7 +71,8 @@ class CatalogEntry:
         self.log_index = log_index
         self.catalog = catalog.fork()
         self.changes = WriteSet()
-        self.effects: list[RawEffect] = []
+        self.schema_effects: list[RawEffect] = []
+        self.document_effects = 0
         self.unreported: deque[Effect] = deque()
         self.retired: list[object] = []
         self.steps = self._prepare(effects, before)
@@ -90,8 +92,11 @@ class CatalogEntry:
                 delete_index(self.changes, index.table_id, index.index_id)
             catalog.apply(effect)
             save_changed(self.changes, catalog, effect)
-            self.effects.append(effect)
-            if (document := SystemEffect.of(effect)) and document.collection not in changed_collections:
+            if document := SystemEffect.of(effect):
+                self.document_effects += 1
+            else:
+                self.schema_effects.append(effect)
+            if document and document.collection not in changed_collections:
                 changed_collections.add(document.collection)
                 self.unreported.appendleft(effect)
             else:

@@ -6,10 +6,10 @@ it would mistake that for the end of the data.
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import deque
 from typing import Final
 
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.storage.layout import table_prefix
 
@@ -20,19 +20,24 @@ class DroppedNames:
     """The names of the tables and indexes that were dropped last, for error messages. They share one range of IDs."""
 
     def __init__(self) -> None:
-        self._names: OrderedDict[int, str] = OrderedDict()
+        # (ID, table name, index name or None). One time slice may drop thousands, so only `error` composes any text.
+        self._names: deque[tuple[int, str, str | None]] = deque(maxlen=MAX_DROPPED_NAMES)
 
-    def add(self, object_id: int, description: str) -> None:
-        if len(self._names) >= MAX_DROPPED_NAMES:
-            self._names.popitem(last=False)
-        self._names[object_id] = description
+    def add_table(self, table: Table, name: str) -> None:
+        """Records a table and its indexes. `name` is from `describe_table`."""
+        for index in table.indexes.values():
+            self._names.append((index.index_id, name, index.name))
+        self._names.append((table.table_id, name, None))
+
+    def add_index(self, index: Index, table_name: str) -> None:
+        self._names.append((index.index_id, table_name, index.name))
 
     def error(self, object_id: int, kind: str) -> ReqlOpFailedError:
         """The error for a read of a table or index that is gone."""
-        subject = self._names.get(object_id)
-        if subject is None:
-            return ReqlOpFailedError(f"The {kind} is no longer available on this server. Run the query again.")
-        return dropped_error(subject)
+        for dropped_id, table, index in reversed(self._names.copy()):  # a copy, in case a drop is applied meanwhile
+            if dropped_id == object_id:
+                return dropped_error(f"Table {table}" if index is None else f"Index `{index}` of table {table}")
+        return ReqlOpFailedError(f"The {kind} is no longer available on this server. Run the query again.")
 
 
 def dropped_error(subject: str) -> ReqlOpFailedError:

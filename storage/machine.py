@@ -50,6 +50,7 @@ from rewinddb.model.effect_types import (
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
+from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
@@ -311,6 +312,9 @@ class Machine:
     def _continue_large(self, entry: _LargeEntry | CatalogEntry) -> None:
         """Applies the entry for one time slice. Raises Unfinished if that does not complete it."""
         if isinstance(entry, CatalogEntry):
+            # The slice that writes the entry cannot be divided, and takes about 0.1 s for 3,000 tables. Left to the
+            # periodic collection, the objects of all earlier slices could add as much again, just before or after it.
+            COLLECTOR.step()
             self._continue_catalog_entry(entry)
             return
         until = self._clock() + (self.time_slice_s or 0)
@@ -593,9 +597,9 @@ class Machine:
             tables, copies = self.catalog.tables, self.catalog.snapshot().tables
             dropped = tables.keys() - entry.catalog.tables.keys()
             entry.retired = [(self._tables[one], tables[one], copies[one]) for one in dropped]
-            for effect in entry.effects:
+            for effect in entry.schema_effects:
                 self._apply_in_memory(effect)
-            self.catalog.reuse_as_snapshot(entry.catalog)
+            self.catalog.catch_up(entry.catalog, entry.document_effects)
             self._parts.append(
                 _Part(entry.changes, entry.log_index, dict.fromkeys(self._touched), has_packed_rows=False)
             )

@@ -250,17 +250,13 @@ class LiveStore(Store):
 
     def drop_table(self, table: Table) -> None:
         """Makes reads of a table and its indexes fail. Call right before it leaves the catalog."""
-        name = describe_table(self.catalog, table.table_id)
-        for index in table.indexes.values():
-            self._dropped.add(index.index_id, f"Index `{index.name}` of table {name}")
-        self._dropped.add(table.table_id, f"Table {name}")
+        self._dropped.add_table(table, describe_table(self.catalog, table.table_id))
         self._prefixes.pop(table.table_id, None)
         self._ready = None
 
     def drop_index(self, table: Table, index: Index) -> None:
         """Records the name of an index that is about to leave the catalog, for the errors of its readers."""
-        name = describe_table(self.catalog, table.table_id)
-        self._dropped.add(index.index_id, f"Index `{index.name}` of table {name}")
+        self._dropped.add_index(index, describe_table(self.catalog, table.table_id))
         self._ready = None
 
     def readiness_changed(self) -> None:

@@ -1,8 +1,10 @@
 """Large entries of catalog effects, and snapshots of the catalog, against applying the effects one by one."""
 
 import copy
+import gc
 import itertools
 import random
+from functools import partial
 
 import pytest
 
@@ -10,6 +12,8 @@ from rewinddb.model import catalog as catalogs
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, encode
 from rewinddb.model.errors import Overloaded, ReqlOpFailedError, Unfinished
+from rewinddb.operating_system.garbage_collector import MAX_UNFROZEN, GarbageCollector
+from rewinddb.storage import machine as machines
 from rewinddb.storage import sindex_bulk
 from rewinddb.storage.catalog_documents import is_obsolete
 from rewinddb.storage.engine import scan
@@ -108,6 +112,27 @@ def test_large_drop_survives_a_stall_and_writes_few_ranges(monkeypatch):
     assert view.count(1) == 1 and view.index_ready(2) and not machine.store.view().index_ready(2)
     with pytest.raises(ReqlOpFailedError, match=r"test\.table1` was dropped"):
         machine.store.get(1, b"k")
+
+
+def test_later_effects_leave_the_snapshot_of_a_large_entry_unchanged():
+    log = filled(MemoryEngine())
+    log.add(*((Kind.PUT_SYSTEM, "notes", str(number), {}) for number in range(100)))
+    snapshot = log.machine.catalog.snapshot()
+    log.add((Kind.DELETE_SYSTEM, "notes", "0"))
+    assert len(snapshot.documents("notes")) == 100 and len(log.machine.catalog.documents("notes")) == 99
+
+
+@pytest.mark.slow
+def test_no_long_collection_is_due_when_a_large_entry_is_written(monkeypatch, request):
+    machine, collector, unfrozen = filled(MemoryEngine()).machine, GarbageCollector(), []
+    request.addfinalizer(partial(gc.set_threshold, *gc.get_threshold()))
+    collector.start()
+    monkeypatch.setattr(machines, "COLLECTOR", collector)
+    machine.on_catalog = lambda effect: unfrozen or unfrozen.append(len(gc.get_objects()))
+
+    list(slices(machine, [(Kind.PUT_SYSTEM, "notes", str(n), {"n": [n]}) for n in range(MAX_UNFROZEN)]))
+
+    assert unfrozen[0] < MAX_UNFROZEN
 
 
 def test_checkpoint_need_not_wait_for_a_large_entry(monkeypatch, tmp_path):
