@@ -157,13 +157,13 @@ class Catalog:
         """A copy to which other effects may be applied."""
         return _Fork(self.snapshot())
 
-    def catch_up(self, fork: Catalog, document_effects: int) -> None:
+    def copy_documents(self, fork: Catalog, document_effect_count: int) -> None:
         """Copies the system documents of a fork, which is much faster than applying their effects again.
 
-        The fork must have had the same effects as this catalog, plus `document_effects` on system documents. It
+        The fork must have had the same effects as this catalog, plus `document_effect_count` on system documents. It
         becomes the next snapshot, so it must get no others.
         """
-        self.revision += document_effects
+        self.revision += document_effect_count
         assert fork.revision == self.revision
         self.system.update({name: documents.copy() for name, documents in fork.system.items()})
         self._snapshot = fork

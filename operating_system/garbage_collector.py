@@ -23,7 +23,7 @@ SMALL_HEAP: Final = 400_000  # objects, including those from startup
 DOUBLED_TICKS: Final = 60  # for which the heap must stay doubled, since a large query doubles it too
 MAX_TRANSFER_TICKS: Final = 30
 URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
-LARGE_TREE_BYTES: Final = 256 << 10
+LARGE_MESSAGE_BYTES: Final = 256 << 10
 
 T = TypeVar("T")
 
@@ -78,12 +78,12 @@ class GarbageCollector:
         gc.freeze()
         self._has_frozen = True
 
-    def load_tree(self, decode: Callable[[bytes], T], encoded: bytes) -> T:
+    def decode_acyclic(self, decode: Callable[[bytes], T], encoded: bytes) -> T:
         """Returns `decode(encoded)`, which must have no cycles. The objects of a large result are frozen unscanned.
 
         For the definitions of 3,000 tables, the scans would take three times as long as decoding their JSON.
         """
-        if len(encoded) < LARGE_TREE_BYTES or not self._is_started:
+        if len(encoded) < LARGE_MESSAGE_BYTES or not self._is_started:
             return decode(encoded)
         self.step()
         gc.collect()  # the few objects that `step` has left, so that no garbage is frozen

@@ -58,8 +58,8 @@ class CatalogEntry:
 
     Attributes:
         steps: Exhausting it completes `changes` and the next three attributes.
-        schema_effects: The effects on databases, tables and indexes that are not obsolete.
-        document_effects: The number of effects on system documents, whose results are copied from the fork.
+        ddl_effects: The effects on databases, tables and indexes that are not obsolete.
+        document_effect_count: The number of effects on system documents, whose results are copied from the fork.
         unreported: Both kinds, for listeners. The first change of each system collection leads, since services
             such as the protection of replicated tables must learn of it at once.
         retired: The state of dropped tables, which is freed in steps, since compiled indexes have many objects.
@@ -71,8 +71,8 @@ class CatalogEntry:
         self.log_index = log_index
         self.catalog = catalog.fork()
         self.changes = WriteSet()
-        self.schema_effects: list[RawEffect] = []
-        self.document_effects = 0
+        self.ddl_effects: list[RawEffect] = []
+        self.document_effect_count = 0
         self.unreported: deque[Effect] = deque()
         self.retired: list[object] = []
         self.steps = self._prepare(effects, before)
@@ -93,9 +93,9 @@ class CatalogEntry:
             catalog.apply(effect)
             save_changed(self.changes, catalog, effect)
             if document := SystemEffect.of(effect):
-                self.document_effects += 1
+                self.document_effect_count += 1
             else:
-                self.schema_effects.append(effect)
+                self.ddl_effects.append(effect)
             if document and document.collection not in changed_collections:
                 changed_collections.add(document.collection)
                 self.unreported.appendleft(effect)

@@ -597,9 +597,9 @@ class Machine:
             tables, copies = self.catalog.tables, self.catalog.snapshot().tables
             dropped = tables.keys() - entry.catalog.tables.keys()
             entry.retired = [(self._tables[one], tables[one], copies[one]) for one in dropped]
-            for effect in entry.schema_effects:
+            for effect in entry.ddl_effects:
                 self._apply_in_memory(effect)
-            self.catalog.catch_up(entry.catalog, entry.document_effects)
+            self.catalog.copy_documents(entry.catalog, entry.document_effect_count)
             self._parts.append(
                 _Part(entry.changes, entry.log_index, dict.fromkeys(self._touched), has_packed_rows=False)
             )

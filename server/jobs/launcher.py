@@ -151,7 +151,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
 
     def _on_line(self, line: bytes) -> None:
         try:
-            message = COLLECTOR.load_tree(json.loads, line)
+            message = COLLECTOR.decode_acyclic(json.loads, line)
             kind = message["event"]
         except (ValueError, KeyError, TypeError):  # printed by a library
             log.warning("ignoring unexpected output of a worker process: %r", line[:200])

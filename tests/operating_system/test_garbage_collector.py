@@ -13,7 +13,7 @@ from rewinddb.operating_system import garbage_collector
 from rewinddb.operating_system.garbage_collector import (
     CLIENTS_PER_STEP,
     DOUBLED_TICKS,
-    LARGE_TREE_BYTES,
+    LARGE_MESSAGE_BYTES,
     MAX_TRANSFER_TICKS,
     MAX_UNFROZEN,
     GarbageCollector,
@@ -117,7 +117,7 @@ def test_step_does_not_disturb_a_thread_that_builds_a_tuple(collector):
 
 @pytest.mark.slow
 def test_large_tree_is_never_scanned_and_freezes_no_garbage(collector):
-    encoded, scanned = json.dumps([[n] for n in range(LARGE_TREE_BYTES)]).encode(), []
+    encoded, scanned = json.dumps([[n] for n in range(LARGE_MESSAGE_BYTES)]).encode(), []
     garbage = weakref.ref(Cycle())
 
     def count(phase, info):
@@ -125,17 +125,17 @@ def test_large_tree_is_never_scanned_and_freezes_no_garbage(collector):
 
     gc.callbacks.append(count)
     try:
-        tree = collector.load_tree(json.loads, encoded)
+        tree = collector.decode_acyclic(json.loads, encoded)
         collector.step()
     finally:
         gc.callbacks.remove(count)
 
-    assert len(tree) == LARGE_TREE_BYTES and garbage() is None
+    assert len(tree) == LARGE_MESSAGE_BYTES and garbage() is None
     assert max(scanned) < MAX_UNFROZEN
 
 
 @pytest.mark.slow
 def test_collections_resume_after_an_invalid_tree(collector):
     with pytest.raises(json.JSONDecodeError):
-        collector.load_tree(json.loads, b"x" * LARGE_TREE_BYTES)
+        collector.decode_acyclic(json.loads, b"x" * LARGE_MESSAGE_BYTES)
     assert gc.isenabled()
