@@ -16,6 +16,7 @@ from integration.kit.cli import run_cli
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
+from rewinddb.dump import driver_client
 
 ROWS = [{"id": 1, "name": "=Ann", "at": r.epoch_time(1.5)}, {"id": 2, "tags": ["a", "b\n"]}]
 ENDLESS = "r.range(10**10).filter(lambda n: n < 0).count()"
@@ -143,6 +144,11 @@ def test_stalled_branch_is_waited_for(server, shop):
         assert (process.stdout.read(), process.wait(DEADLINE_S)) == ("2\n", 0), notice
     assert "Waiting up to 20 seconds" in notice
     branch.delete().run(shop)
+
+
+def test_login_that_times_out_is_repeated(server, shop, monkeypatch):
+    monkeypatch.setattr(driver_client, "CONNECT_TIMEOUT_S", 1e-6)
+    assert query(server, 'r.table("people").count()') == "2\n"
 
 
 def test_interrupt_cancels_the_query(server, shop):
