@@ -109,8 +109,7 @@ def confirm_image(request: ConfirmImage, pipe: SimplePipe) -> CapturedImage | No
     for image in reversed(list_contents(vault).images):
         if (image.log_index, list(image.selection), image.parent) == (request.log_index, request.selection, None):
             confirm_written(vault, image)
-            if not vault.exists(finished_name(image.image)):
-                vault.put(finished_name(image.image), b"")
+            vault.put_marker(finished_name(image.image))
             _finish_image(vault, image.image, request.hold)
             return CapturedImage(summarize_image(image), digest(vault.get_stored(manifest_name(image.image))))
     return None

@@ -185,5 +185,5 @@ def store_manifest(vault: WritableVault, manifest: ImageManifest) -> CaptureResu
     if vault.get(name, sha256) != text:
         raise UnfitArchive(f"The manifest {name} does not read back as it was written.")
     confirm_written(vault, manifest)
-    vault.put(finished_name(manifest.image), b"")
+    vault.put_marker(finished_name(manifest.image))
     return CaptureResult(manifest, sha256)

@@ -279,7 +279,7 @@ def unfinished_images(contents: VaultContents) -> list[str]:
 @contextmanager
 def noting_start(vault: WritableVault, image: str) -> Iterator[None]:
     """Records when the writing of a base backup began, so that `expire` does not take it for an abandoned one."""
-    vault.put(name := f"{IMAGES}/{image}/{BEGUN}{int(1000 * wall_seconds()):012x}", b"")
+    vault.put_marker(name := f"{IMAGES}/{image}/{BEGUN}{int(1000 * wall_seconds()):012x}")
     yield
     vault.discard(name)
 
@@ -311,9 +311,7 @@ def expired_index(vault: Vault) -> int:
 def record_expired_index(vault: WritableVault, index: int) -> None:
     """Records a new `expired_index` and removes lower ones."""
     before = [name for name, _ in vault.names(EXPIRED)]
-    name = f"{EXPIRED}/{index:016x}"
-    if name not in before:
-        vault.put(name, b"")
+    vault.put_marker(name := f"{EXPIRED}/{index:016x}")
     for old in before:
         if old < name:
             vault.discard(old)

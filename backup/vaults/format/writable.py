@@ -75,7 +75,10 @@ class WritableVault(Vault):
         return sealed.sha256, len(sealed.stored)
 
     def put_marker(self, name: str) -> None:
-        """Stores an empty object of which only the name counts. It may exist, and others may be writing it too."""
+        """Stores an empty object of which only the name counts. It may exist, and others may be writing it too.
+
+        `put` would refuse an existing one in an encrypted vault, where each seal has a new nonce and so other bytes.
+        """
         stored = seal(name, b"", self.keyring, self.level).stored
         if not self.exists(name):
             self._write(f"write {name}", self._upload(name, stored))

@@ -151,7 +151,7 @@ class _Copier:
             self._target.discard(f"{TOMBSTONES}/{image.image}")  # the target may have had it before
             self._store(name, stored)
             if is_marked_finished:
-                self._target.put(finished_name(image.image), b"")
+                self._target.put_marker(finished_name(image.image))
         return True
 
     def _copy_block(self, block: ImageBlock) -> ImageBlock:

@@ -6,6 +6,7 @@ import pytest
 
 from rewinddb.backup.images import index_entries
 from rewinddb.backup.recovery.checks.verify import verify
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.claims import (
     Claim,
     ClaimName,
@@ -16,6 +17,7 @@ from rewinddb.backup.vaults.format.claims import (
     write_claim,
 )
 from rewinddb.backup.vaults.format.sealing import Keyring, UnknownKey, seal, unseal
+from rewinddb.backup.vaults.format.vault_contents import finished_name, manifest_name
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.model.errors import UnfitArchive
 from tests.backup.faults import Killed, at_operation, make_faulty
@@ -60,7 +62,8 @@ def test_chain_with_index_entries_is_sealed_on_the_way(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("first_keys", [(NEW,), ()])
-def test_interrupted_copy_leaves_no_unencrypted_block(first_keys):
+def test_interrupted_copy_leaves_no_unencrypted_block(first_keys, monkeypatch):
+    monkeypatch.setattr(vault_contents, "wall_seconds", lambda: 1.0)  # both attempts write the same `begun-` marker
     put_image(source := new_vault(), 2)
     with suppress(Killed):
         copy_vault(source, make_faulty(opened(*first_keys), at_operation(4, "kill", ("write",))), no_progress)
@@ -68,6 +71,16 @@ def test_interrupted_copy_leaves_no_unencrypted_block(first_keys):
     assert copy_vault(source, opened(NEW), no_progress).objects == (2 if first_keys else 3)
     check_needs_key(opened())
     assert not verify(opened(NEW), "files", no_progress).problems
+
+
+def test_copy_replaces_a_lost_manifest_beside_its_marker():
+    put_image(source := new_vault(), 2)
+    source.put_marker(finished_name("i2"))
+    copy_vault(source, target := opened(NEW), no_progress)
+    target.delete(manifest_name("i2"))
+    assert verify(target, "files", no_progress).problems
+    assert not copy_vault(source, target, no_progress).problems
+    assert not verify(target, "files", no_progress).problems
 
 
 def test_verification_notes_what_was_stored_without_the_key():
