@@ -38,6 +38,7 @@ MAX_CHARACTERS: Final = 300  # per text
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
+_CONFLICT_RULES: Final = ("error", "replace", "update")
 _LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 _FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
 
@@ -69,8 +70,8 @@ class ShapeTexts:
         label: The run option `query_label`, used as a prefix.
         is_atomic: Adds the prefix `atomic`.
         default_db: The run option `db`, which is not printed.
-        shows_indexes: Also prints what decides a query's cost: the option `index` of each term, the fields of sorts,
-            and reads of tables inside objects and arrays.
+        shows_indexes: Also prints what decides a query's cost: the fields of sorts, and reads of tables inside objects
+            and arrays.
     """
 
     __slots__ = ("_known", "_label", "_picked", "_raw", "_shows_indexes", "default_db")
@@ -170,8 +171,8 @@ class _Printer:
             return f"x => {self.term(arguments[1], depth + 1, picks)}"
         if raw[0] in (Term.VAR, Term.IMPLICIT_VAR):
             return "x"
-        options = raw[2] if self._shows_indexes and len(raw) > 2 and raw[0] != Term.MAKE_OBJ else None
-        return self._call(raw[0], arguments, depth, options.get("index") if isinstance(options, dict) else None)
+        has_options = len(raw) > 2 and raw[0] != Term.MAKE_OBJ and isinstance(raw[2], dict)
+        return self._call(raw[0], arguments, depth, raw[2] if has_options else {})
 
     def _index(self, raw: Any) -> str:
         """Formats the option `index`: a name, or for `order_by` a name with its direction."""
@@ -179,7 +180,7 @@ class _Printer:
             return f"r.{_NAMES[raw[0]]}({self._index(raw[1][0])})"
         return json.dumps(raw[:MAX_NAME]) if raw.__class__ is str else "..."
 
-    def _call(self, id: int, arguments: list[Any], depth: int, index: Any) -> str:
+    def _call(self, id: int, arguments: list[Any], depth: int, options: Mapping[str, Any]) -> str:
         picks = has_trait(id, PICKS_FIELDS)
         self._shown_count += has_trait(id, WRITES_ROWS) or (self._shows_indexes and id == Term.TABLE)
         texts = [
@@ -196,8 +197,11 @@ class _Printer:
                 if has_trait(id, RETURNS_PARTS)
                 else json.dumps(arguments[-1][:MAX_NAME])
             )
-        if index is not None:
+        # An undo selects queries by their text, so it has the options that decide which rows are written.
+        if (index := options.get("index")) is not None:
             texts.append(f"{{index: {self._index(index)}}}")
+        if (conflict := options.get("conflict")) is not None:
+            texts.append(f"{{conflict: {json.dumps(conflict) if conflict in _CONFLICT_RULES else '...'}}}")
         if id == Term.FUNCALL and len(texts) > 1:
             return f"{texts[1]}.do({', '.join((*texts[2:], texts[0]))})"
         is_chained = bool(arguments) and arguments[0].__class__ is list and id != Term.BRANCH

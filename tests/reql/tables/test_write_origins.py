@@ -24,13 +24,15 @@ INLINE = {"insert", "update", "delete", "soft"}
 WRITES = {
     # name: (query, text, [(table, changed or deleted rows, of which new), ...])
     "insert": (T.insert({"id": 5}), 'r.table("t").insert({...})', [("t", 1, 1)]),
-    "insert over a row": (T.insert({"id": 1, "a": 5}, conflict="replace"), 'r.table("t").insert({...})', [("t", 1, 0)]),
+    "insert over a row": (T.insert({"id": 1, "a": 5}, conflict="replace"),
+                          'r.table("t").insert({...}, {conflict: "replace"})', [("t", 1, 0)]),
     "update": (T.get(1).update({"a": 5}), 'r.table("t").get(...).update({a: ...})', [("t", 1, 0)]),
     "delete": (T.get(1).delete(), 'r.table("t").get(...).delete()', [("t", 1, 0)]),
     "soft": (T.get(1).update({"a": 5}, durability="soft"), 'r.table("t").get(...).update({a: ...})', [("t", 1, 0)]),
     "many rows": (T.insert(MANY_ROWS), 'r.table("t").insert([...])', [("t", MANY, MANY)]),
     "all rows": (T.update({"a": 5}), 'r.table("t").update({a: ...})', [("t", 3, 0)]),
-    "new and old": (T.insert(BOTH, conflict="update"), 'r.table("t").insert([...])', [("t", 2, 1)]),
+    "new and old": (T.insert(BOTH, conflict="update"),
+                    'r.table("t").insert([...], {conflict: "update"})', [("t", 2, 1)]),
     "loop": (
         r.expr([1, 2]).for_each(lambda x: [T.insert({"id": x + 10}), U.get(x).delete()]),
         None,
