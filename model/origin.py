@@ -53,6 +53,8 @@ _QUERY_ID: Final = re.compile(
 )
 
 Mark = tuple[Any, ...] | int
+Connection = tuple[str, int]
+"""The address and port of a client."""
 
 
 class Origin(NamedTuple):
@@ -218,6 +220,7 @@ class WritingQuery:
 class ClientQuery(WritingQuery):
     """A client's query that may write many rows, as opposed to a job of the server."""
 
+    connection: Connection = ("", 0)
     tallies: dict[int, Any] | None = None  # by table ID, for `server/data/destructive_queries`
     on_last_write: Callable[[], None] | None = None  # for a stream, whose last write is known only afterwards
 

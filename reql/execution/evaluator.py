@@ -455,7 +455,8 @@ class ReqlEvaluator:
             env.data, env.is_atomic = attempt, True
         env.params, env.call = parameters, call
         if shape.writes:
-            env.query = ClientQuery(*context.client, shape.texts.of(parameters))
+            env.query = query = ClientQuery(*context.client, shape.texts.of(parameters))
+            query.connection = context.address
         if parts is not None:
             env.divide(parts)
         if shape.notes_time:

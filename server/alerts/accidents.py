@@ -3,12 +3,15 @@
 One log entry deletes the findings of a burst, adds them to the history of their shapes and creates their alert. So
 each is reported once, whichever member leads. A run that goes on keeps its finding, and gets a last report when it has
 ended. The alert is no issue: it has ended when it is created.
+
+A run that repeats a reported one, or that looks like steady traffic, is only logged. Its history is still protected.
 """
 
 from __future__ import annotations
 
 import logging
 import re
+import shlex
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
@@ -28,6 +31,7 @@ from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
 from rewinddb.server.alerts.routine import MAX_SHAPES, SHAPES, ShapeHistory
 from rewinddb.server.data.destructive_queries import DROPPED, FINDINGS, OPEN_RUNS, DestructiveQueries, DestructiveQuery
 from rewinddb.server.data.protected_history import accident_effects
+from rewinddb.server.data.write_runs import MAX_PAUSE_MS
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.server.jobs.documents import SystemDocuments
 
@@ -41,7 +45,10 @@ MAX_LISTED: Final = 10
 GOES_ON: Final = "The queries are still going on. Stop them, and use the command in the last report, which follows."
 HAS_ENDED: Final = "The queries have ended, and this report replaces the earlier one."
 LEADER_CHANGED: Final = "The leader has changed, so the repair covers all queries of that text until this report."
+MAY_INCLUDE: Final = "The repair may also revert correct writes that have the same query text."
+MAY_MISS: Final = "The repair may miss wrong writes, because it leaves out similar ones of about the same time."
 EVENT: Final = "destructive query"  # in the event log
+STEADY_EVENT: Final = "steady writes"
 NO_REPAIR: Final = "No checkpoint or backup reaches back that far, so it cannot be repaired from the history."
 
 _QUERY_TEXT: Final = re.compile(r" Query text: .*?(?= Destructive query: | The server's log has |$)")
@@ -55,6 +62,7 @@ class _Report(NamedTuple):
 
     found: DestructiveQuery
     text: str
+    is_sent: bool
 
 
 class AccidentReporter:
@@ -77,7 +85,7 @@ class AccidentReporter:
         self._propose = propose
         self._is_recoverable = is_recoverable
         self._seconds = seconds
-        self._burst: Mapping[str, DestructiveQuery] = {}
+        self._burst: Mapping[str, DestructiveQuery | None] = {}
         self._began_s = self._grew_s = 0.0
         self._own: deque[str] = deque(maxlen=MAX_REMEMBERED)  # the findings that this leader has made
         self._reported: dict[str, str] = {}  # by finding: the ID in its last report, or "" if that said that it goes on
@@ -98,7 +106,9 @@ class AccidentReporter:
             self._record(grown)
         if not self._burst:
             self._began_s = now_s
-        if (findings := self._documents.all(FINDINGS)) != self._burst:
+        # Steady traffic never stops growing, and must not delay the reports of others.
+        findings = {key: None if found.is_steady else found for key, found in self._documents.all(FINDINGS).items()}
+        if findings != self._burst:
             self._burst, self._grew_s = findings, now_s
         if findings and now_s >= min(self._grew_s + QUIET_S, self._began_s + MAX_BURST_S):
             self._burst = {}
@@ -130,53 +140,85 @@ class AccidentReporter:
         reports, protected = [], []
         for shape, findings in by_shape.items():
             history = shapes.get(shape, ShapeHistory()).including(findings)
+            is_new = not history.is_repetition()
             for found in findings:
-                goes_on, is_accident = found.key in active, found.is_reported or not history.is_routine(found)
-                if is_accident and (report := self._new_report(found, goes_on=goes_on)):
-                    reports.append(report)
+                goes_on, is_unusual = found.key in active, found.is_reported or not history.is_routine(found)
+                is_sent = found.is_reported or (is_unusual and is_new and not found.is_steady)
+                if is_sent:
+                    history = history.reported()
+                    reports += self._new_reports(found, goes_on=goes_on)
+                elif is_unusual and not goes_on:
+                    reports.append(_Report(found, self._describe(self._widened(found), []), is_sent=False))
                 if not goes_on:
                     shapes[shape] = history
-                    protected += [found.first_index] * is_accident
+                    protected += [found.first_index] * is_unusual
                     yield FINDINGS.delete(found.key)
-                elif is_accident and not found.is_reported:
+                elif is_sent and not found.is_reported:
                     yield FINDINGS.put(catalog, found.key, replace(found, is_reported=True))
         yield from accident_effects(catalog, protected, now_ms)
         yield from SHAPES.changes(
             catalog, dict(sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_SHAPES:])
         )
         reports.sort(key=lambda report: (report.found.time_ms, report.found.first_index))
-        for report in reports:
-            log.warning("destructive query: %s", report.text)
-        for report in _largest(reports):
-            fields = {"tables": [report.found.name], "rows": report.found.rows}
-            yield from self._documents.log_event(EVENT, f"{EVENT}: {report.text}", fields)
+        for found, text, _ in reports:
+            log.log(logging.INFO if found.is_steady else logging.WARNING, "%s: %s", _event(found), text)
+        for found, text, _ in _largest(reports):
+            fields = {"tables": [found.name], "rows": found.rows}
+            yield from self._documents.log_event(_event(found), f"{_event(found)}: {text}", fields)
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
-        if reports and targets:
-            alert = _alert(reports, targets, now_ms)
+        if targets and (sent := [report for report in reports if report.is_sent]):
+            alert = _alert(sent, targets, now_ms)
             yield ALERTS.put(catalog, alert.id, alert)
 
-    def _new_report(self, found: DestructiveQuery, *, goes_on: bool) -> _Report | None:
-        """Returns None if an earlier report has said the same."""
-        selection, doubt = QueryId.parse(found.selection or found.query), []
-        if selection.last and found.key not in self._own:  # a former leader may have recorded only some of the queries
-            selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
-            found, doubt = replace(found, is_final=False), [LEADER_CHANGED]
-        ids = " ".join([str(selection), *found.last_batches])
-        earlier = self._reported.pop(found.key, "" if found.is_reported else None)
+    def _widened(self, found: DestructiveQuery) -> DestructiveQuery:
+        """Extends a range to the present if it is from a former leader, which may have recorded only some queries."""
+        selection = QueryId.parse(found.selection or found.query)
+        if not selection.last or found.key in self._own:
+            return found
+        selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
+        return replace(found, selection=str(selection), is_final=False, may_include_correct=True)
+
+    def _new_reports(self, stored: DestructiveQuery, *, goes_on: bool) -> list[_Report]:
+        """Returns none if an earlier report has said the same."""
+        found = self._widened(stored)
+        ids, earlier = _ids(found), self._reported.pop(found.key, "" if found.is_reported else None)
         is_repeated = earlier == ids or (goes_on and earlier == "")
         self._reported[found.key] = earlier or "" if is_repeated else "" if goes_on else ids
         if len(self._reported) > MAX_REMEMBERED:
             del self._reported[next(iter(self._reported))]
         if is_repeated:
-            return None
-        if not self._is_recoverable(found.name, found.time_ms):
-            advice = NO_REPAIR
-        elif found.action == DROPPED:
-            advice = _undrop_advice(found, self._documents.catalog())
-        else:
-            advice = f"To preview the repair, run `rewinddb undo {ids} --dry-run`."
+            return []
         state = [GOES_ON] if goes_on else [HAS_ENDED] * (earlier is not None)
-        return _Report(found, " ".join([f"{_summary(found, goes_on=goes_on)}.", *state, *doubt, advice]))
+        state += [LEADER_CHANGED] * (found is not stored)
+        return [
+            _Report(found, self._describe(replace(found, is_final=found.is_final and not goes_on), state), is_sent=True)
+        ]
+
+    def _describe(self, found: DestructiveQuery, state: Sequence[str]) -> str:
+        if not self._is_recoverable(found.name, found.time_ms):
+            advice = [NO_REPAIR]
+        elif found.action == DROPPED:
+            advice = [_undrop_advice(found, self._documents.catalog())]
+        else:
+            advice = [f"To preview the repair, run `rewinddb undo {_ids(found)} --dry-run`."]
+            if doubts := [MAY_INCLUDE] * found.may_include_correct + [MAY_MISS] * found.may_miss_wrong:
+                advice += [*doubts, f"To check the queries, run `{_writes_command(found)}`."]
+        return " ".join([f"{_summary(found)}.", *state, *advice])
+
+
+def _event(found: DestructiveQuery) -> str:
+    return STEADY_EVENT if found.is_steady else EVENT
+
+
+def _ids(found: DestructiveQuery) -> str:
+    return " ".join([found.selection or found.query, *found.last_batches])
+
+
+def _writes_command(found: DestructiveQuery) -> str:
+    by = ["--by", found.user] if _quoted(found.user) == found.user else []
+    flags = [*by, "--since", format_time(found.time_ms - MAX_PAUSE_MS), "--each", "--limit", "1000"]
+    arguments = [*flags, "--", found.name] if found.name.startswith("-") else [found.name, *flags]
+    return shlex.join(["rewinddb", "writes", *arguments])
 
 
 def _largest(reports: Sequence[_Report]) -> list[_Report]:
@@ -187,7 +229,7 @@ def _largest(reports: Sequence[_Report]) -> list[_Report]:
 def _alert(reports: Sequence[_Report], targets: Sequence[str], now_ms: int) -> Alert:
     """Lists the largest ones, newest first, which is the order in which they can be repaired."""
     sentences, findings = [], [report.found for report in reports]
-    for found, text in reversed(_largest(reports)):
+    for found, text, _ in reversed(_largest(reports)):
         sentences += [f"Destructive query: {text}", *[f"Query text: {_quoted(found.text)}."] * bool(found.text)]
     if len(reports) > MAX_LISTED:
         sentences.append(f"The server's log has {len(reports) - MAX_LISTED} more.")
@@ -219,17 +261,22 @@ def _quoted(text: str) -> str:
     return escape_line(text).replace("`", "'")  # only commands are in backticks
 
 
-def _summary(found: DestructiveQuery, *, goes_on: bool = False) -> str:
+def _summary(found: DestructiveQuery) -> str:
     origin = found.address if found.addresses == 1 else f"{found.address} and other addresses"
     who, when = f"{_quoted(found.user)} from {origin}", format_time(found.time_ms)
     total = plural(found.total_rows, "row", grouped=True)
     if found.action == DROPPED:
         kind = "table" if "." in found.name else "database"
         return f"{who} dropped the {kind} {found.name} with {total} at {when}"
-    is_exact = found.is_final and not goes_on
-    share = "all" if found.rows == found.total_rows else f"{'' if is_exact else 'at least '}{found.rows:,} of the"
+    rows = f"{'' if found.is_final else 'at least '}{found.rows:,}"
+    what = f"all {total}" if found.rows == found.total_rows else f"{rows} of the {total}"
+    what = f"{what} of {found.name}"
+    if found.rows > found.total_rows or found.is_steady:  # it also wrote rows that were inserted meanwhile
+        what = f"{rows} rows of {found.name} (which had {found.total_rows:,} before)"
+    if found.inserted:
+        what += f" and inserted {found.inserted:,}"
     when = f"at {when}" if found.queries == 1 else f"in {found.queries:,} queries since {when}"
-    return f"{who} {found.action} {share} {total} of {found.name} {when}"
+    return f"{who} {found.action} {what} {when}"
 
 
 def _undrop_advice(found: DestructiveQuery, catalog: Catalog) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final
 
-from rewinddb.model.documents import Collection, Document
+from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.server.data.destructive_queries import DAY_MS, DROPPED, DestructiveQuery
 
 HISTORY_MS: Final = 36 * DAY_MS  # five weeks, and a day's leeway
@@ -25,12 +25,14 @@ class Occasion(Document, frozen=True, kw_only=True):
 
     Attributes:
         rows: of its largest run, or of all the objects that it dropped.
+        reported_rows: its `rows` in the newest message about it.
     """
 
     time_ms: int
     rows: int
     drops: int
     is_emptied: bool
+    reported_rows: int = 0
 
 
 class ShapeHistory(Document, frozen=True, kw_only=True):
@@ -47,8 +49,8 @@ class ShapeHistory(Document, frozen=True, kw_only=True):
         if kept and abs(time_ms - kept[-1].time_ms) < OCCASION_MS:
             newest = kept.pop()
         dropped = [found.rows for found in findings if found.action == DROPPED]
-        newest = Occasion(
-            time_ms=newest.time_ms,
+        newest = replace(
+            newest,
             rows=max(newest.rows + sum(dropped), *(found.rows for found in findings)),
             drops=newest.drops + len(dropped),
             is_emptied=newest.is_emptied or any(found.is_emptied for found in findings),
@@ -71,6 +73,14 @@ class ShapeHistory(Document, frozen=True, kw_only=True):
             for one in earlier
         )
         return sum(similar) >= ROUTINE_OCCASIONS
+
+    def is_repetition(self) -> bool:
+        """Whether a message has covered the newest occasion at about its present size."""
+        return self.occasions[-1].rows < UNUSUAL_GROWTH * self.occasions[-1].reported_rows
+
+    def reported(self) -> ShapeHistory:
+        *earlier, newest = self.occasions
+        return replace(self, occasions=[*earlier, replace(newest, reported_rows=newest.rows)])
 
 
 SHAPES: Final = Collection("destructive_shapes", ShapeHistory)

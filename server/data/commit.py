@@ -177,10 +177,11 @@ class CommitGate:
     ) -> Subscribe | None:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
         # Counting needs the table's size before the write, and recording needs the query's ID, which is its log index.
-        may_be_destructive = len(effects) > new and self._destructive.count_rows(query, effects[new:])
-        applied = self._submit(effects, durability, query, new, is_last)
-        if may_be_destructive:
-            self._destructive.record(query, is_last=is_last)
+        # A hard write of one row shares its entry, and the log returns its place only to a query that may write more.
+        if not self._destructive.count_rows(query, effects, new):
+            return self._submit(effects, durability, query, new, is_last)
+        applied = self._submit(effects, durability, query, new, is_last and durability != "hard")
+        self._destructive.record(query, is_last=is_last)
         return applied
 
     def _close(self, batch: GatedBatch) -> None:
@@ -236,11 +237,7 @@ class GatedBatch(RowBatch):
         gate = self._gate
         gate._close(self)
         effects = self.effects
-        # Inserts destroy nothing, and neither does a query of one row. But a single row counts if its query has written
-        # before (`entry`), since it may be the last one of a `delete()` that empties the table.
-        if len(effects) > self.new and (len(effects) > 1 or (self._query and self._query.entry)):
-            return gate._submit_counted(effects, durability, self._query, self.new, is_last=True)
-        return gate._submit(effects, durability, self._query, self.new, is_last=True) if effects else None
+        return gate._submit_counted(effects, durability, self._query, self.new, is_last=True) if effects else None
 
     def commit_later(self) -> Callable[[], None]:
         """Starts a hard commit. Returns a function that waits for it and raises any error."""

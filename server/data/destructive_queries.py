@@ -7,11 +7,12 @@ write that makes it true, so a later leader has it too. `server/alerts/accidents
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache, partial
 from hashlib import blake2b
 from itertools import groupby
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table
@@ -22,7 +23,7 @@ from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.protected_history import PROTECTIONS, RunningWrites
-from rewinddb.server.data.write_runs import MAX_PAUSE_MS, Tally, WriteRun, WriteRuns
+from rewinddb.server.data.write_runs import MAX_PAUSE_MS, MIN_QUERY_ROWS, PAUSE_MS, Counts, Tally, WriteRun
 
 MIN_ROWS: Final = 1000
 MIN_SHARE: Final = 0.25  # of the table's rows
@@ -30,9 +31,17 @@ DAY_MS: Final = 86_400_000
 DROPPED: Final = "dropped"
 MIN_STORED_ROWS: Final = 100  # of a run of batches in OPEN_RUNS
 PROTECTED_BYTES: Final = 1 << 20  # of new versions; from here or MIN_ROWS on, a running query keeps its history
+MAX_RUNS: Final = 1000
+MAX_STATEMENTS: Final = 10_000
+MAX_TOTAL_KEYS: Final = 400_000  # of all runs
 RECORD_GROWTH: Final = 1.25  # a finding is recorded again when its rows have grown by this factor
 
 _VARYING: Final = re.compile(r"\b[0-9a-f]{6}(?=: )|\d+")  # the random label of an import, and any number
+_TRUNCATION: Final = re.compile(r'table\("[^"]*"\)\.delete\(\)$')
+_LISTED_KEYS: Final = re.compile(r"(?<=\.get_all\()([^,()]+)(?:, \1)+")
+
+Statement = tuple[str, str, int]
+"""(user, query text with only one key in each `get_all`, table ID)"""
 
 
 class DestructiveQuery(Document, frozen=True, kw_only=True):
@@ -49,6 +58,8 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         last_batches: The IDs of the queries that ended the run with another text, which `selection` does not cover.
         addresses: The number of those from which they came, of which `address` is the first.
         uuid: That of a dropped table or database, which an undrop gives it again.
+        is_steady: The run wrote many rows, but looks like ordinary traffic.
+        may_include_correct, may_miss_wrong: The IDs may not match the accident; see `WriteRun`.
     """
 
     query: str
@@ -69,6 +80,10 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
     text: str = ""
     is_emptied: bool = False
     uuid: str = ""
+    inserted: int = 0
+    is_steady: bool = False
+    may_include_correct: bool = False
+    may_miss_wrong: bool = False
 
     @property
     def key(self) -> str:
@@ -94,6 +109,24 @@ def protected_entries(catalog: Catalog, since_ms: int) -> set[int]:
     }
 
 
+@dataclass(slots=True, kw_only=True)
+class _Run(WriteRun):
+    """A run, and what has been decided and stored about it."""
+
+    user: str
+    name: str
+    is_worth_keeping: bool
+    is_destructive: bool = False
+    stored_rows: int = 0  # its rows when it was last stored for the next leader
+    recorded: DestructiveQuery | None = None  # the newest finding that was proposed at once
+    judged: tuple[int, int, int] = (0, 0, 0)  # its rows, queries and unfinished batches in the newest finding
+
+    @property
+    def key(self) -> str:
+        """The `DestructiveQuery.key` of its findings."""
+        return f"{self.founder} {self.name}"
+
+
 class DestructiveQueries:
     """Counts writes just before they are proposed. `newest_index` returns the log index of the last proposal."""
 
@@ -105,11 +138,13 @@ class DestructiveQueries:
         self._now_ms = now_ms
         self.newest_index = newest_index
         self._unrecorded: dict[str, DestructiveQuery] = {}
-        self._runs = WriteRuns()
+        self._runs: dict[Statement, dict[str, _Run]] = {}  # by text; they expire MAX_PAUSE_MS after their last batch
+        self._used_ms: dict[Statement, int] = {}
         self._inherited: dict[str, DestructiveQuery] | None = None  # the open runs when this member became the leader
         self._inherited_ms = 0
+        self._followed_ms = now_ms()  # when this member last did not lead
         self._counted_index = 0  # the last proposal before the write that is being counted
-        self._unplaced: list[ClientQuery] = []  # their only write so far awaits its place in the log
+        self._unplaced: list[tuple[ClientQuery, bool]] = []  # with `is_last`; their write awaits its place in the log
 
     def take_unrecorded(self) -> list[DestructiveQuery]:
         """Returns the findings that have grown a little since `on_found` got them. Call it once per second."""
@@ -119,39 +154,53 @@ class DestructiveQueries:
 
     def expiry_effects(self) -> list[Effect]:
         """Ends the runs that no query can join any more. The leader calls it once per second."""
-        for run in self._runs.expire(self._now_ms()):
-            self.running.ended(run.founder.entry)
-        kept = {*self._inherited_runs(), *map(_key, self._runs.values())}
+        now_ms, keys = self._now_ms(), 0
+        self._used_ms = {one: used_ms for one, used_ms in self._used_ms.items() if now_ms - used_ms < MAX_PAUSE_MS}
+        for run in list(self._all_runs()):
+            if not 0 <= now_ms - run.last_ms < MAX_PAUSE_MS:
+                self._remove(run)
+            for counts in (run.counts, *run.skipped.values()):
+                if keys + len(counts.keys) > MAX_TOTAL_KEYS:
+                    counts.keys.clear()
+                keys += len(counts.keys)
+        kept = {*self._inherited_runs(), *(run.key for run in self._all_runs())}
         return [OPEN_RUNS.delete(key) for key in self._rows.catalog.documents(OPEN_RUNS.name) if key not in kept]
 
     def active_keys(self) -> set[str]:
         """Returns the `DestructiveQuery.key` of each run that has just written, and may thus go on."""
         now_ms = self._now_ms()
-        return {_key(run) for run in self._runs.values() if run.is_active(now_ms)}
+        return {run.key for run in self._all_runs() if run.is_active(now_ms)}
 
     def forget(self) -> None:
         """Call while this member does not lead."""
-        self._runs, self._unplaced, self._inherited = WriteRuns(), [], None
+        self._runs, self._used_ms, self._unplaced, self._inherited = {}, {}, [], None
+        self._followed_ms = self._now_ms()
         self.running.forget()
 
-    def count_rows(self, query: WritingQuery | None, effects: Sequence[RawEffect]) -> bool:
-        """Counts effects that change or delete existing rows. Returns whether `record` must follow their proposal."""
+    def count_rows(self, query: WritingQuery | None, effects: Sequence[RawEffect], new: int) -> bool:
+        """Counts effects, of which the first `new` are inserts. Returns whether `record` must follow their proposal."""
         if not isinstance(query, ClientQuery):
             return False
         if query.tallies is None:
             query.tallies = {}
-        matters = False
-        for table_id, group in groupby(effects, itemgetter(1)):
-            rows, tally = list(group), query.tallies.get(table_id)
-            is_in_run = (query.client[0], query.text, table_id) in self._runs.watched
-            if tally is None:
-                total_rows = self._rows.count(table_id)
-                if total_rows < MIN_ROWS and rows[0][0] != DELETE_ROW and not is_in_run:
-                    continue  # only emptying a small table is destructive
-                tally = query.tallies[table_id] = Tally(table_id, total_rows)
-            tally.add(rows)
-            if is_in_run or tally.run or tally.is_large(query.text) or tally.written_bytes >= PROTECTED_BYTES:
-                self._counted_index, matters = self.newest_index(), True
+        matters, now_ms = False, self._now_ms()
+        for table_id, counts in _counts_by_table(effects, new):
+            statement = _statement(query.client[0], query.text, table_id)
+            if (tally := query.tallies.get(table_id)) is None:
+                is_preceded = now_ms - self._used_ms.get(statement, -MAX_PAUSE_MS) < MAX_PAUSE_MS
+                tally = query.tallies[table_id] = Tally(self._rows.count(table_id), is_preceded, counts, counts)
+                counts.queries = 1
+            else:
+                tally.counts.add(counts)
+                if tally.fresh is not tally.counts:
+                    tally.fresh.add(counts)
+            if len(self._used_ms) >= MAX_STATEMENTS and statement not in self._used_ms:
+                del self._used_ms[next(iter(self._used_ms))]
+            self._used_ms[statement] = now_ms
+            matters |= statement in self._runs or tally.run is not None or _may_begin_run(tally, query.text)
+            matters |= tally.counts.written_bytes >= PROTECTED_BYTES
+        if matters:
+            self._counted_index = self.newest_index()
         return matters
 
     def record(self, query: WritingQuery | None, *, is_last: bool) -> None:
@@ -163,8 +212,8 @@ class DestructiveQueries:
             self._record_query(query, QueryId(query.entry, query.position), is_last=is_last)
         elif (newest := self.newest_index()) != self._counted_index:
             self._record_query(query, QueryId(newest), is_last=is_last)
-        elif not is_last:  # a single row, in an entry that it shares with other queries
-            self._unplaced.append(query)
+        else:  # a single row, in an entry that it shares with other queries
+            self._unplaced.append((query, is_last))
         query.on_last_write = partial(self._record_end, query)
 
     def count_drops(self, query: WritingQuery | None, effects: Sequence[Effect]) -> DestructiveQuery | None:
@@ -199,11 +248,11 @@ class DestructiveQueries:
 
     def _record_placed(self) -> None:
         queries, self._unplaced = self._unplaced, []
-        for query in queries:
+        for query, is_last in queries:
             if query.entry:
-                self._record_query(query, QueryId(query.entry, query.position), is_last=False)
+                self._record_query(query, QueryId(query.entry, query.position), is_last=is_last)
             elif self.newest_index() == self._counted_index:
-                self._unplaced.append(query)
+                self._unplaced.append((query, is_last))
 
     def _record_end(self, query: ClientQuery) -> None:
         if query.entry:
@@ -212,44 +261,94 @@ class DestructiveQueries:
     def _record_query(self, query: ClientQuery, query_id: QueryId, *, is_last: bool) -> None:
         now_ms = self._now_ms()
         tallies: dict[int, Tally] = query.tallies or {}
-        for tally in tallies.values():
-            ended = None if tally.run else self._runs.add_last_batch(query, query_id, tally, now_ms)
-            if ended and _is_destructive(ended):
-                self._record_run(ended)
-            if tally.run is None and (joined := self._run_for(query, query_id, tally)) is not None:
-                self._runs.join(joined, query, query_id, tally)
-            if (run := tally.run) is None:
-                if tally.written_bytes >= PROTECTED_BYTES:
+        for table_id, tally in tallies.items():
+            runs = self._runs.get(_statement(query.client[0], query.text, table_id), {})
+            is_reported = False
+            for other in runs.values():
+                if other.text != query.text:
+                    is_last_batch = other.add_variant(query_id, query.connection, query.text, tally, now_ms)
+                    is_reported |= is_last_batch and other.is_destructive
+                elif tally.run is None and other.is_open(tally.total_rows, now_ms):
+                    tally.run = other
+                elif tally.run is not other:
+                    other.has_neighbors = True
+                if other is not tally.run:
+                    self._judge(other)
+            if is_reported and not tally.is_batch:
+                continue
+            run = self._run_of(query, query_id, table_id, tally)
+            if run is None:
+                if tally.counts.written_bytes >= PROTECTED_BYTES:
                     self._protect(query_id.entry, has_ended=is_last)
-            elif tally.keys or (is_last and not tally.is_finished):
-                self._runs.add(query, tally, now_ms)
-                if is_last and not tally.is_finished:
-                    tally.is_finished, run.unfinished = True, run.unfinished - 1
-                if run.rows >= MIN_ROWS or run.written_bytes >= PROTECTED_BYTES:
-                    self._protect(run.founder.entry, has_ended=not run.unfinished and _is_trickle(run))
-                if _is_destructive(run):
-                    self._record_run(run)
-                if run.rows >= max(MIN_STORED_ROWS, RECORD_GROWTH * run.stored_rows) and run.is_batched:
-                    run.stored_rows = run.rows
-                    self.on_protected([OPEN_RUNS.put(self._rows.catalog, _key(run), _finding(run))])
+                continue
+            if not tally.is_batch and _is_batch(tally, query.text):
+                tally.is_batch = True
+                run.add_batch(query.connection)
+            run.add(query_id, query.connection, tally, now_ms)
+            run.has_neighbors |= len(tallies) > 1 and bool(run.selection.tables)  # a range omits the other tables
+            if is_last and tally.is_batch and not tally.is_finished:
+                tally.is_finished, run.unfinished = True, run.unfinished - 1
+            if run.counts.rows >= MIN_ROWS or run.counts.written_bytes >= PROTECTED_BYTES:
+                self._protect(run.founder.entry, has_ended=not run.unfinished and _is_trickle(run))
+            self._judge(run)
 
-    def _run_for(self, query: ClientQuery, query_id: QueryId, tally: Tally) -> WriteRun | None:
-        """Returns the run that a query joins or begins, if any."""
-        now_ms, catalog, user = self._now_ms(), self._rows.catalog, query.client[0]
-        if (run := self._runs.joined_by(query, tally, now_ms)) is not None:
+    def _run_of(self, query: ClientQuery, query_id: QueryId, table_id: int, tally: Tally) -> _Run | None:
+        """Returns the run that a query has joined, or begins."""
+        run = tally.run
+        assert run is None or isinstance(run, _Run)
+        # A query that is destructive by itself is reported without the steady traffic around it.
+        stands_out = run is not None and _is_much(tally.counts.rows, tally.total_rows)
+        if run is not None and not (stands_out and run.is_steady and not run.is_destructive):
             return run
-        if not tally.is_large(query.text) or (table := catalog.tables.get(tally.table_id)) is None:
-            return None
-        key, name = (user, query.text, tally.table_id), catalog.name_of(table)
-        is_worth_keeping = self._is_worth_keeping(table, tally.total_rows)
-        run = WriteRun(key, name, tally.total_rows, now_ms, query_id, query_id, is_worth_keeping)
-        for found in list(self._inherited_runs().values()):
-            is_same_table = found.name == name and QueryId.parse(found.selection).tables in ((), key[2:])
-            is_exhausted = found.is_emptied and found.rows == found.total_rows
-            if (found.user, found.text) == (user, query.text) and is_same_table and not is_exhausted:
-                del self._inherited_runs()[found.key]
-                _resume(run, found)
+        if not _may_begin_run(tally, query.text) or (table := self._rows.catalog.tables.get(table_id)) is None:
+            return run
+        now_ms, rows = self._now_ms(), tally.total_rows
+        run = _Run(
+            *(table_id, query.text, rows, now_ms, query_id, query_id, {query.client[1]: None}, rows, now_ms),
+            has_neighbors=tally.is_preceded,
+            user=query.client[0],
+            name=self._rows.catalog.name_of(table),
+            is_worth_keeping=self._is_worth_keeping(table, rows),
+        )
+        tally.run, tally.fresh, tally.is_batch = run, tally.counts, False
+        if not stands_out:
+            self._resume(run, table)
+            self._insert(run)
         return run
+
+    def _resume(self, run: _Run, table: Table) -> None:
+        """Lets a new run continue that of a former leader, which stores only those of MIN_STORED_ROWS."""
+        for found in self._inherited_runs().values():
+            stored = QueryId.parse(found.selection)
+            is_same = (found.user, found.text, found.name) == (run.user, run.text, run.name)
+            is_exhausted = found.is_emptied and found.rows >= found.total_rows
+            if is_same and stored.tables in ((), (run.table_id,)) and not is_exhausted:
+                del self._inherited_runs()[found.key]
+                run.founder, run.selection = QueryId.parse(found.query), stored
+                run.total_rows, run.time_ms, run.batches = found.total_rows, found.time_ms, found.queries
+                deleted, changed = (0, found.rows) if "changed" in found.action else (found.rows, 0)
+                run.counts = Counts(found.queries, found.inserted, deleted, changed, found.rows)
+                run.addresses = dict.fromkeys([found.address, *["(other)"] * (found.addresses > 1)])
+                run.is_resumed, run.has_neighbors = True, found.may_miss_wrong
+                run.unfinished = 1  # the document lacks its newest rows, which its ID will cover
+                return
+        is_older = (record_of(self._rows.catalog, table).created_ms or 0) < self._followed_ms
+        run.has_neighbors |= is_older and run.time_ms - self._inherited_ms < PAUSE_MS  # it may have begun earlier
+
+    def _all_runs(self) -> Iterator[_Run]:
+        return (run for runs in self._runs.values() for run in runs.values())
+
+    def _insert(self, run: _Run) -> None:
+        if sum(map(len, self._runs.values())) >= MAX_RUNS:
+            self._remove(min(self._all_runs(), key=attrgetter("counts.rows")))
+        self._runs.setdefault(_statement(run.user, run.text, run.table_id), {})[run.text] = run
+
+    def _remove(self, run: _Run) -> None:
+        statement = _statement(run.user, run.text, run.table_id)
+        del self._runs[statement][run.text]
+        if not self._runs[statement]:
+            del self._runs[statement]
+        self.running.ended(run.founder.entry)
 
     def _inherited_runs(self) -> dict[str, DestructiveQuery]:
         """Returns the runs of a former leader that a query may still continue."""
@@ -259,13 +358,26 @@ class DestructiveQueries:
             self._inherited.clear()
         return self._inherited
 
-    def _record_run(self, run: WriteRun) -> None:
-        found, (rows, queries) = _finding(run), run.recorded
-        self._unrecorded[found.key] = found
-        has_grown = run.rows >= min(RECORD_GROWTH * rows, run.total_rows) and run.rows != rows
-        if has_grown or (found.is_final and run.queries == 1) or queries < 2 <= run.queries:
-            run.recorded = run.rows, run.queries
-            self.on_found([self._unrecorded.pop(found.key)])
+    def _judge(self, run: _Run) -> None:
+        """Stores a run that has grown for the next leader, and makes a finding of one that has written much."""
+        rows, catalog = run.counts.rows, self._rows.catalog
+        is_rewriting = run.counts.changed > 0 and run.is_steady
+        run.is_destructive |= run.is_emptied and run.is_worth_keeping
+        run.is_destructive |= _is_much(run.loss, run.total_rows) and not is_rewriting
+        if rows >= max(MIN_STORED_ROWS, RECORD_GROWTH * run.stored_rows) and run.is_loop and not is_rewriting:
+            run.stored_rows = rows
+            self.on_protected([OPEN_RUNS.put(catalog, run.key, _finding(run))])
+        if not (run.is_destructive or (run.is_steady and _is_much(rows, run.total_rows))):
+            return
+        found, before = _finding(run), run.recorded
+        has_written = run.judged != (judged := (found.rows, found.queries, run.unfinished))
+        run.judged = judged
+        if before is None or _has_grown(found, before):
+            run.recorded = found
+            self._unrecorded.pop(run.key, None)
+            self.on_found([found])
+        elif has_written or FINDINGS.get(catalog, run.key):  # a new doubt alone is no reason for another report
+            self._unrecorded[run.key] = found
 
     def _protect(self, first_index: int, *, has_ended: bool) -> None:
         if has_ended:
@@ -279,27 +391,46 @@ class DestructiveQueries:
         return rows >= (MIN_ROWS if is_young else 1)
 
 
-def _is_destructive(run: WriteRun) -> bool:
-    return run.rows >= max(MIN_ROWS, MIN_SHARE * run.total_rows) or (run.is_emptied and run.is_worth_keeping)
+@lru_cache(maxsize=MAX_STATEMENTS)
+def _statement(user: str, text: str, table_id: int) -> Statement:
+    return user, _LISTED_KEYS.sub(r"\1", text), table_id
+
+
+def _counts_by_table(effects: Sequence[RawEffect], new: int) -> Iterator[tuple[int, Counts]]:
+    if new:
+        for table_id, group in groupby(effects[:new], itemgetter(1)):
+            yield table_id, Counts(inserted=len(list(group)))
+    for table_id, group in groupby(effects[new:], itemgetter(1)):
+        rows = list(group)
+        deleted, keys = list(map(itemgetter(0), rows)).count(DELETE_ROW), set(map(hash, map(itemgetter(2), rows)))
+        written_bytes = 0 if deleted else sum(map(len, map(itemgetter(3), rows)))
+        yield table_id, Counts(0, 0, deleted, len(rows) - deleted, len(keys), written_bytes, keys=keys)
+
+
+def _is_batch(tally: Tally, text: str) -> bool:
+    """A `delete` without any condition counts however small its table is."""
+    return tally.counts.rows >= MIN_QUERY_ROWS or (tally.is_emptying and bool(_TRUNCATION.search(text)))
+
+
+def _may_begin_run(tally: Tally, text: str) -> bool:
+    """Only emptying a small table is destructive."""
+    return (tally.total_rows >= MIN_ROWS or tally.counts.deleted > 0) and _is_batch(tally, text)
+
+
+def _is_much(rows: int, total_rows: int) -> bool:
+    return rows >= max(MIN_ROWS, MIN_SHARE * total_rows)
 
 
 def _is_trickle(run: WriteRun) -> bool:
     """Whether a run is too slow to become destructive within a day."""
-    return run.distinct * DAY_MS < MIN_SHARE * run.total_rows * (run.last_ms - run.time_ms)
+    return run.counts.rows * DAY_MS < MIN_SHARE * run.total_rows * (run.last_ms - run.time_ms)
 
 
-def _key(run: WriteRun) -> str:
-    """Returns the `DestructiveQuery.key` of its findings."""
-    return f"{run.founder} {run.name}"
-
-
-def _resume(run: WriteRun, found: DestructiveQuery) -> None:
-    selection = QueryId.parse(found.selection)
-    run.founder, run.first = QueryId.parse(found.query), QueryId(selection.entry, selection.position)
-    run.total_rows, run.time_ms, run.queries, run.distinct = found.total_rows, found.time_ms, found.queries, found.rows
-    run.deleted, run.changed = (found.rows * (word in found.action) for word in ("deleted", "changed"))
-    run.addresses = dict.fromkeys([found.address, *["(other)"] * (found.addresses > 1)])
-    run.is_resumed, run.unfinished = True, 1  # the document lacks its newest rows, which its ID will cover
+def _has_grown(found: DestructiveQuery, before: DestructiveQuery) -> bool:
+    """Whether a finding must reach the log at once, since another leader would misjudge the one before it."""
+    is_larger = found.rows >= RECORD_GROWTH * before.rows or before.rows < found.total_rows <= found.rows
+    has_ended = found.queries == 1 and found.is_final and not before.is_final
+    return is_larger or has_ended or before.queries < 2 <= found.queries or found.is_steady != before.is_steady
 
 
 def _shape(user: str, text: str, name: str) -> str:
@@ -307,24 +438,31 @@ def _shape(user: str, text: str, name: str) -> str:
     return blake2b(repr((user, _VARYING.sub("#", text), _VARYING.sub("#", name))).encode(), digest_size=12).hexdigest()
 
 
-def _finding(run: WriteRun) -> DestructiveQuery:
-    user, text, _ = run.key
-    actions = (word for word, rows in (("deleted", run.deleted), ("changed", run.changed)) if rows)
+def _finding(run: _Run) -> DestructiveQuery:
+    counts, last_batches = run.counts, run.last_batches.values()
+    actions = (word for word, rows in (("deleted", counts.deleted), ("changed", counts.changed)) if rows)
+    rows = counts.rows + sum(last.rows for _, last in last_batches)
+    is_steady = run.is_steady and not run.is_destructive
     return DestructiveQuery(
         query=str(run.founder),
-        shape=_shape(user, text, run.name),
-        user=user,
+        # Steady traffic has a history of its own, so that it does not make an accident with its text routine.
+        shape=_shape(run.user, run.text + " (steady)" * is_steady, run.name),
+        user=run.user,
         address=next(iter(run.addresses)),
         time_ms=run.time_ms,
         name=run.name,
         total_rows=run.total_rows,
-        rows=run.rows,
+        rows=rows,
         action=" or ".join(actions),
-        is_final=not (run.unfinished or run.is_resumed),
+        is_final=not run.unfinished,
         selection=str(run.selection),
-        last_batches=[str(query_id) for query_id, _ in run.last_batches.values()],
-        queries=run.queries + len(run.last_batches),
+        last_batches=[str(query_id) for query_id, _ in last_batches],
+        queries=counts.queries + len(last_batches),
         addresses=len(run.addresses),
-        text=text,
+        text=run.text,
         is_emptied=run.is_emptied,
+        inserted=counts.inserted,
+        is_steady=is_steady,
+        may_include_correct=run.may_include_correct,
+        may_miss_wrong=run.may_miss_wrong,
     )

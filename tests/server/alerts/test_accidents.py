@@ -8,7 +8,8 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import succeed
 
-from rewinddb.server.alerts import startup
+from rewinddb.reql.context.responses import QueryContext
+from rewinddb.server.alerts import accidents, startup
 from rewinddb.server.data import destructive_queries, write_runs
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
@@ -16,6 +17,7 @@ from tests.backup.service.fake_server import SYSTEM
 pytestmark = pytest.mark.slow
 
 TABLE = r.table("t")
+APP = ("127.0.0.1", 99)  # another connection from the same host
 
 
 class Site:
@@ -27,9 +29,13 @@ class Site:
         self.members = FakeCluster(path, monkeypatch, "alpha", "beta")
         for name, more in (("pager", {}), ("team", {"destructive_queries": True, "critical_only": True})):
             self.ask(SYSTEM.table("alert_targets").insert({"name": name, "url": "http://example.com", **more}))
+        self.members.leader.pass_time(6)
 
-    def ask(self, query, **options):
-        return self.members.leader.ask(query, **options)
+    def ask(self, query, client=("127.0.0.1", 0), **options):
+        """`client` is the address and port of the connection."""
+        leader = self.members.leader
+        leader.context = lambda user, _: QueryContext(user, client, 1, leader.fibers)
+        return leader.ask(query, **options)
 
     def fill(self, name, rows):
         if name not in self.ask(r.table_list()):
@@ -45,7 +51,7 @@ class Site:
 
     def repair(self, reports):
         """Does what the commands of the reports do, in their order."""
-        for words in map(str.split, re.findall(r"`rewinddb ([^`]*)`", " ".join(reports))):
+        for words in map(str.split, re.findall(r"`rewinddb (un[^`]*)`", " ".join(reports))):
             if words[0] == "undo":
                 job = self.members.leader.do("undos", queries=words[1:-1])
             else:
@@ -70,7 +76,8 @@ def site(tmp_path, monkeypatch):
 def small(site, monkeypatch):
     monkeypatch.setattr(destructive_queries, "MIN_ROWS", 10)
     monkeypatch.setattr(destructive_queries, "MIN_STORED_ROWS", 10)
-    monkeypatch.setattr(write_runs, "MIN_QUERY_ROWS", 5)
+    for module in (write_runs, destructive_queries):
+        monkeypatch.setattr(module, "MIN_QUERY_ROWS", 5)
     return site
 
 
@@ -91,7 +98,11 @@ def test_thresholds(site):
         (TABLE.delete(durability="soft"), {}, "deleted all 20 rows of test.t"),
         (TABLE.limit(15).update({"a": 1}), {"atomic": True}, "changed 15 of the 20 rows"),
         (r.range(16).for_each(lambda key: TABLE.get(key).delete()), {}, "deleted at least 16 of the 20 rows"),
-        (TABLE.insert([{"id": key} for key in range(99)], conflict="replace"), {}, "changed all 20 rows"),
+        (
+            TABLE.insert([{"id": key} for key in range(99)], conflict="replace"),
+            {},
+            "changed all 20 rows of test.t and inserted 79",
+        ),
         (TABLE.config().delete(), {}, "dropped the table test.t with 20 rows"),
         (r.db_drop("test"), {}, "rewinddb undrop test --drop"),
         (TABLE.insert([{"id": key} for key in range(15, 99)], conflict="replace"), {}, None),
@@ -233,8 +244,9 @@ def test_command_spares_the_same_text_in_another_database_and_later_small_querie
     small.ask(TABLE.insert([{"id": key} for key in range(3)]), db=r.db("staging"))
     small.fill("t", 40)
     model = small.rows(TABLE)
-    for low, high, options in ((0, 10, {}), (0, 2, {"db": r.db("staging")}), (10, 20, {}), (20, 22, {}), (30, 32, {})):
+    for low, high, options in ((0, 10, {}), (0, 2, {"db": r.db("staging")}), (10, 20, {}), (20, 22, {})):
         small.ask(TABLE.between(low, high).delete(), **options)
+    small.ask(TABLE.between(30, 32).delete(), APP)
     small.repair(small.reports())
     assert small.rows(TABLE) == {key: row for key, row in model.items() if key not in (30, 31)}
     assert small.ask(TABLE.count(), db=r.db("staging")) == 1
@@ -283,16 +295,151 @@ def test_hourly_job_is_reported_twice(small):
     assert counts == [1, 1, 0, 0]
 
 
+@pytest.mark.parametrize(("sizes", "expected"), [((20, 30, 39, 40, 60), [1, 0, 0, 1, 0]), ((40, 20, 79), [1, 0, 0])])
+def test_occasion_is_reported_again_only_at_twice_the_size(small, sizes, expected):
+    counts = []
+    for rows in sizes:
+        small.fill("t", rows)
+        first_index = small.members.leader.log.applied_index + 1
+        small.ask(TABLE.delete())
+        counts.append(len(small.reports()))
+        small.pass_days(4 / 1440)
+    assert counts == expected
+    assert first_index in destructive_queries.protected_entries(small.members.leader.machine.catalog, 0)
+    assert small.ask(SYSTEM.table("backup_log").filter({"event": "destructive query"}).count()) == len(sizes)
+
+
+def test_steady_queue_is_logged_and_protected_without_a_message(small):
+    small.fill("t", 20)
+    first_index = small.members.leader.log.applied_index + 2
+    for first in range(0, 60, 5):
+        small.ask(TABLE.insert([{"id": 20 + key} for key in range(first, first + 5)]))
+        small.ask(TABLE.between(first, first + 5).delete())
+    assert small.reports() == []
+    small.members.leader.pass_time(70)
+    assert destructive_queries.protected_entries(small.members.leader.machine.catalog, 0) == {first_index}
+    [event] = small.ask(SYSTEM.table("backup_log").filter({"event": "steady writes"}).coerce_to("array"))
+    assert event["rows"] == 60
+
+
+def test_large_query_is_reported_without_the_steady_traffic_of_its_text(small):
+    small.fill("t", 100)
+    for value in range(4):
+        small.ask(TABLE.between(0, 6).update({"seen": value}))
+    model = small.rows(TABLE)
+    small.ask(TABLE.between(0, 100).update({"seen": "wrong"}))
+    small.repair(small.reports())
+    assert small.rows(TABLE) == model
+
+
+def test_script_that_connects_for_each_batch_keeps_its_last_one(small):
+    small.fill("t", 40)
+    for port in range(4):
+        small.ask(TABLE.filter(r.row["id"] < 20).limit(6).delete(), ("127.0.0.1", port))
+    small.repair(small.reports())
+    assert small.ask(TABLE.count()) == 40
+
+
+def test_range_warns_that_it_omits_the_other_table_of_its_queries(small):
+    small.fill("t", 40)
+    small.fill("archive", 0)
+    for first in (0, 10):
+        rows = TABLE.between(first, first + 10)
+        small.ask(r.expr([r.table("archive").insert(rows), rows.delete()]))
+    [report] = small.reports()
+    assert accidents.MAY_MISS in report and "`rewinddb writes test.t --by admin --since " in report
+
+
+def by_customer(table, keys):
+    return table.get_all(keys[0] // 100, index="customer").delete()
+
+
+STATEMENTS = {
+    "upsert": lambda table, keys: table.insert([{"id": key, "card": "x"} for key in keys], conflict="replace"),
+    "range": lambda table, keys: table.between(keys[0], keys[-1] + 1).update({"card": "x"}),
+    "filter": lambda table, keys: table.filter(lambda row: r.expr(keys).contains(row["id"])).delete(),
+    "arguments": lambda table, keys: table.get_all(r.args(keys)).update({"card": r.literal(), "n": 1}),
+    "keys": lambda table, keys: table.get_all(*keys).delete(),
+    "loop": lambda table, keys: r.expr(keys).for_each(lambda key: table.get(key).delete()),
+    "customers": by_customer,
+}
+CORRECT_WRITES = (
+    lambda table, key: table.insert([{"id": -key, "card": None}]),
+    lambda table, key: table.get(key).update({"card": "new"}),
+    lambda table, key: table.get_all(key).delete(),
+)
+
+
+class Accident:
+    """A script that writes wrongly in batches, and correct writes of the same user. Everything follows from `rng`."""
+
+    def __init__(self, site, rng, name):
+        self.site, self.rng, self.table = site, rng, r.table(name)
+        self.statement = rng.choice(list(STATEMENTS.values()))
+        hosts = rng.choice((["10.0.0.1"], ["10.0.0.1", "10.0.0.2"]))
+        size, self.queues = rng.choice((5, 7, 12, 30)), {}
+        for worker in range(rng.randint(1, 4)):
+            sizes = [size] * rng.randint(2, 4) + [rng.randint(1, size)]
+            if self.statement is by_customer:
+                sizes = rng.sample([6, 8, 11, 9, rng.randint(1, 4), rng.randint(1, 9)], 6)
+            batches = [[1000 * worker + 100 * at + n for n in range(rows)] for at, rows in enumerate(sizes)]
+            self.queues[hosts[worker % len(hosts)], worker] = batches
+        self.wrong = {key for queue in self.queues.values() for batch in queue for key in batch}
+        self.spare = list(range(9000, 9012))
+        site.ask(r.table_create(name).do(lambda _: self.table.index_create("customer")))
+        rows = [{"id": key, "customer": key // 100} for key in sorted(self.wrong)] + [{"id": key} for key in self.spare]
+        site.ask(self.table.insert([row | ({"card": None} if row["id"] % 3 else {}) for row in rows]))
+
+    def happen(self):
+        """Returns the rows as they would be without the script."""
+        before, rng = self.site.rows(self.table), self.rng
+        correct = list(CORRECT_WRITES)
+        if rng.random() < 0.25 and self.statement is not by_customer:  # the application has the script's text too
+            correct.append(lambda table, key: self.statement(table, [key]))
+        while self.queues:
+            client = rng.choice(list(self.queues))
+            self.site.ask(self.statement(self.table, self.queues[client].pop(0)), client)
+            if not self.queues[client]:
+                del self.queues[client]
+            if self.spare and rng.random() < 0.3:
+                self.site.ask(
+                    rng.choice(correct)(self.table, self.spare.pop()), (rng.choice(("10.0.0.1", "10.0.0.9")), 99)
+                )
+        after = self.site.rows(self.table)
+        return {key: row for key, row in after.items() if key not in self.wrong} | {
+            key: before[key] for key in self.wrong
+        }
+
+    def check_repair(self, model):
+        """Returns whether the report needed no warning."""
+        reports = " ".join(self.site.reports())
+        assert reports.count("Destructive query") == 1, reports
+        [ids] = re.findall(r"`rewinddb undo ([^`]*) --dry-run`", reports)
+        preview = self.site.members.leader.do("undos", queries=ids.split(), dry_run=True)
+        rows, queries = re.search(r"(?:deleted|changed) (?:all |at least )?(\d+) .* in (\d+) queries", reports).groups()
+        selected = [sum(one[field] for one in preview["taken_back"]) for field in ("rows", "queries")]
+        assert selected == [int(rows), int(queries)], reports
+        self.site.repair([reports])
+        now = self.site.rows(self.table)
+        differing = {key for key in {*model, *now} if model.get(key) != now.get(key)}
+        assert accidents.MAY_INCLUDE in reports or not differing - self.wrong, reports
+        assert accidents.MAY_MISS in reports or not differing & self.wrong, reports
+        return accidents.MAY_INCLUDE not in reports and accidents.MAY_MISS not in reports
+
+
 class Shop:
     """The work of one day, and the accidents that may be planted in it. Each returns the tables that it harms."""
 
     OPTIONAL = ("name", "email", "phone", "bio", "city", "plan", "theme", "locale", *"abcdefgh")
 
-    def __init__(self, site):
-        self.site, self.rng, self.day = site, random.Random(1), 0
+    def __init__(self, site, seed):
+        self.site, self.rng, self.day = site, random.Random(seed), 0
         site.ask(r.db_create("staging").do(lambda _: r.db("staging").table_create("orders")))
         for name, rows in (("users", 40), ("orders", 30), ("sessions", 3), ("plans", 2), ("events", 0), ("carts", 0)):
             site.fill(name, rows)
+        for name, rows in (("rates", 15), ("outbox", 0), ("prices", 20), ("jobs", 20), ("logins", 40)):
+            site.fill(name, rows)
+        self.next_job = 0
         for day in range(-3, 0):
             self._add_day(day)
 
@@ -309,6 +456,27 @@ class Shop:
             ask(r.table("users").between(key, key + 4).update({"seen": self.day}))
             ask(r.table("sessions").insert([{}] * rng.randint(1, 3)))
             ask(r.table("sessions").filter(r.row.has_fields("id")).limit(4).delete())
+
+    def frequent_jobs(self):
+        """Half an hour of a cache, an outbox, a synchronization, a queue and sessions. Returns the reports."""
+        ask, reports = self.site.ask, []
+        for minute in range(0, 30, 5):
+            ask(r.table("rates").delete())
+            self.site.fill("rates", 15)
+            self.site.fill("outbox", self.rng.randint(12, 20))
+            self._delete_in_batches("outbox")
+            if minute % 15 == 0:
+                prices = [{"id": key, "price": self.rng.random()} for key in range(20)]
+                ask(r.table("prices").insert(prices, conflict="update"))
+            for _ in range(6 * (minute == 0)):
+                first, self.next_job = self.next_job, self.next_job + 5
+                ask(r.table("jobs").insert([{"id": 20 + key} for key in range(first, first + 5)]))
+                ask(r.table("jobs").between(first, first + 5).delete())
+                active = [0, *self.rng.sample(range(1, 40), 5)]
+                ask(r.table("logins").get_all(r.args(active)).update({"seen": self.rng.random()}))
+            reports += self.site.reports()
+            self.site.pass_days(5 / 1440 - 12 / 86_400)
+        return reports
 
     def routine_jobs(self):
         self._add_day(self.day)
@@ -342,14 +510,16 @@ class Shop:
         }
 
 
-def test_five_weeks_of_routine_and_accidents(small):
-    shop, routine = Shop(small), Counter()
+@pytest.mark.parametrize("seed", range(5))
+def test_five_weeks_of_routine_and_accidents(small, seed):
+    shop, routine, exact = Shop(small, seed), Counter(), []
     for shop.day in range(35):
         shop.traffic()
         shop.routine_jobs()
         small.members.leader.pass_time(shop.rng.choice((1, 3)))
         small.members.let_lead(shop.rng.choice(("alpha", "beta")))
-        routine.update(re.findall(r"(?:of|table) (\w+\.[a-z]+)", " ".join(small.reports())))
+        reports = small.reports() + (shop.frequent_jobs() if shop.day % 7 == 1 else [])
+        routine.update(re.findall(r"(?:of|table) (\w+\.[a-z]+)", " ".join(reports)))
         if shop.day in shop.accidents():
             names, accident = shop.accidents()[shop.day]
             model = [small.rows(r.table(name)) for name in names]
@@ -358,8 +528,12 @@ def test_five_weeks_of_routine_and_accidents(small):
             assert sorted(re.findall(r"(?:of|table) test\.(\w+)", " ".join(reports))) == names, shop.day
             small.repair(reports)
             assert [small.rows(r.table(name)) for name in names] == model, shop.day
+        generated = Accident(small, shop.rng, "".join(shop.rng.choices("abcdefgh", k=8)))
+        exact.append(generated.check_repair(generated.happen()))
         small.pass_days(1)
-    assert routine == dict.fromkeys(("test.events", "test.visits", "staging.orders", "test.carts"), 2)
+    jobs = ("events", "visits", "carts", "rates", "outbox", "prices")
+    assert routine == dict.fromkeys(("staging.orders", *(f"test.{name}" for name in jobs)), 2)
+    assert sum(exact) >= 0.8 * len(exact)
     small.pass_days(36)
     shop._expire_events(shop.day - 1)
     assert len(small.reports()) == 1, "it is no longer routine"
