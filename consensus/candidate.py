@@ -65,6 +65,8 @@ def campaign(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
     else:
         raft.become_candidate()
         kind, reply_kind, raft_term = Kind.VOTE, Kind.VOTE_REPLY, raft.raft_term
+        if context == TRANSFER_CONTEXT:
+            raft.transfer_term = raft_term
     for member in sorted(raft.tracker.membership.all_voters):
         if member == raft.id:
             # Like any other vote, a member's own vote counts only once it is on disk.
@@ -86,6 +88,8 @@ def on_vote_request(raft: RaftState, message: Message) -> None:
     """Grants or rejects a vote. Learners vote too, because they may not yet know that they were promoted."""
     is_pre_vote = message.kind is Kind.PRE_VOTE
     reply_kind = Kind.PRE_VOTE_REPLY if is_pre_vote else Kind.VOTE_REPLY
+    if message.context == TRANSFER_CONTEXT:
+        raft.transfer_term = message.raft_term
     may_vote = (
         raft.vote == message.sender
         or (raft.vote == NO_MEMBER and raft.leader_id == NO_MEMBER)

@@ -123,9 +123,11 @@ class RaftCore(RaftState):
         self.election_elapsed += 1
         if self.hold_votes_ticks:
             self.hold_votes_ticks -= 1
+        if self.leader_id != NO_MEMBER:
+            self.led_term = self.raft_term
         if self.role is Role.LEADER:
             self._tick_leader()
-        elif self.election_elapsed >= self.election_timeout + self.campaign_delay_ticks and self.is_promotable:
+        elif self.election_elapsed >= self.campaign_ticks() and self.is_promotable:
             self.election_elapsed = 0
             candidate.on_hup(self, _HUP)
 

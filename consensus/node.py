@@ -135,7 +135,8 @@ class Node:
         self._pending: deque[tuple[Ready, bool]] = deque()  # not yet reported to the core; whether it was written
         self._thread = get_ident()
         self._syncs_done = 0  # completed syncs, counted by the log writer
-        self._syncs_seen = 0
+        self.sync_count = 0  # those that were reported to the core
+        self.unfinished_count = 0  # time slices spent on entries that take several
         self._is_wake_posted = False
         self._unapplied: deque[Ready] = deque()  # committed entries that wait for a stalled state machine
         self._is_retry_due = False
@@ -203,6 +204,11 @@ class Node:
             and self.applied_index >= self.revealed_index
             and core.clock() < core.lease_until
         )
+
+    @property
+    def is_syncing(self) -> bool:
+        """Whether entries or a vote are on their way to the disk."""
+        return bool(self._pending)
 
     @property
     def silent_ms(self) -> int:
@@ -504,9 +510,9 @@ class Node:
         while pending:
             ready, is_written = pending[0]
             if is_written:
-                if self._syncs_seen >= self._syncs_done:
+                if self.sync_count >= self._syncs_done:
                     break
-                self._syncs_seen += 1
+                self.sync_count += 1
                 self._store.mark_synced()
             pending.popleft()
             core.synced(ready)
@@ -525,6 +531,7 @@ class Node:
             try:
                 self._machine.apply([(entry.index, entry.data if entry.kind is _NORMAL else b"") for entry in entries])
             except Overloaded as stall:
+                self.unfinished_count += isinstance(stall, Unfinished)
                 if not self._is_retry_due:
                     self._is_retry_due = True
                     self._reactor.callLater(0 if isinstance(stall, Unfinished) else STALL_RETRY_S, self._retry)

@@ -13,6 +13,7 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from enum import IntEnum
+from typing import Final
 
 from rewinddb.consensus.messages import (
     EMPTY_HARD_STATE,
@@ -30,6 +31,8 @@ from rewinddb.consensus.tracker import Progress, Tracker
 from rewinddb.model.errors import BadSetting, Corrupt
 
 log = logging.getLogger("rewinddb.consensus")
+
+MAX_DOUBLINGS: Final = 6  # of the election timeout
 
 
 class Role(IntEnum):
@@ -174,6 +177,10 @@ class RaftState:
             self.vote = hard_state.vote
             if config.hold_votes_at_start and config.check_quorum:
                 self.hold_votes_ticks = config.election_ticks
+        self.led_term = self.raft_term
+        """The last term in which this member knew a leader, or else the one in which it started."""
+        self.transfer_term = 0
+        """The last term that a leadership transfer began."""
         if config.applied:
             self.log.applied_to(config.applied, 0)
 
@@ -224,6 +231,16 @@ class RaftState:
     def draw_election_timeout(self) -> None:
         """Picks a random election timeout between one and two times the configured one."""
         self.election_timeout = self.config.election_ticks + self.rng(self.config.election_ticks)
+
+    def campaign_ticks(self) -> int:
+        """How long this member waits for a leader before it campaigns, or campaigns again.
+
+        A vote counts only once it is synced. With syncs of two seconds and a timeout of one, every candidate would give
+        up too early. So the timeout doubles with each term that ends without a leader, from the second one on: a single
+        split vote delays nothing. A partition cannot raise it, because a pre-vote that fails begins no term.
+        """
+        failed_terms = 0 if self.role is Role.PRE_CANDIDATE else self.raft_term - self.led_term - 1
+        return (self.election_timeout << min(max(failed_terms, 0), MAX_DOUBLINGS)) + self.campaign_delay_ticks
 
     def become_follower(self, raft_term: int, leader_id: int) -> None:
         """Becomes a follower of `leader_id`, which may be NO_MEMBER."""

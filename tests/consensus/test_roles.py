@@ -145,3 +145,23 @@ def test_leader_and_learner_do_not_campaign(kind: Kind) -> None:
         else:
             member.deliver(kind, 3, TERM)
         assert (state_of(member), of(member.take(), Kind.VOTE)) == (before, [])
+
+
+def ticks_until_campaign(member):
+    raft_term, ticks = member.core.raft_term, 0
+    while member.core.raft_term == raft_term:
+        member.tick()
+        ticks += 1
+    return ticks
+
+
+def test_timeout_doubles_from_the_second_term_without_a_leader():
+    member = SingleMember(rng=lambda limit: 0)
+    assert [ticks_until_campaign(member) for _ in range(10)] == [10, 10, 20, 40, 80, 160, 320, 640, 640, 640]
+    member.deliver(Kind.HEARTBEAT, 2, member.core.raft_term)
+    assert ticks_until_campaign(member) == 10
+
+
+def test_partition_does_not_lengthen_the_timeout():
+    member = SingleMember(pre_vote=True, rng=lambda limit: 0)
+    assert len(of(member.tick(1000), Kind.PRE_VOTE)) == 2 * 100
