@@ -70,6 +70,9 @@ BROKEN: Final = "broken: needs a new image"
 FIRST_RESTART_DELAY_S: Final = 1.0  # of a worker that failed; doubles until a segment is archived
 RESTART_DELAY_S: Final = 15.0
 STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
+SILENCE_S: Final = 20.0  # of a worker that has entries to archive
+IDLE_SILENCE_S: Final = 40.0  # an idle worker reports its lease every 10 s
+NO_RESPONSE: Final = f"No response for {SILENCE_S:.0f} seconds: the vault's file system seems to hang."
 MAX_SAMPLES: Final = 4000
 RECORD_INTERVAL_ENTRIES: Final = 5000  # a vault's progress is committed after this many entries or bytes
 RECORD_INTERVAL_BYTES: Final = 64 << 20
@@ -88,6 +91,10 @@ class LogState(Protocol):
     @property
     def is_idle(self) -> bool:
         """Whether the log ends at `archivable_index`."""
+
+    @property
+    def may_be_deposed(self) -> bool:
+        """Whether another member may have been elected, which this one learns a moment later."""
 
     @property
     def folder(self) -> str: ...
@@ -120,6 +127,10 @@ class ServerLog:
     @property
     def is_idle(self) -> bool:
         return self._node.last_index == self.archivable_index
+
+    @property
+    def may_be_deposed(self) -> bool:
+        return bool(self._node.core.others) and not self._node.core.has_lease
 
     def terms(self, low: int, high: int) -> list[tuple[int, int]]:
         return self._store.term_runs(low, high)
@@ -226,6 +237,7 @@ class Archiver:
             if supervisor.is_running and not status.is_stopped:
                 supervisor.send(self._log_end())
                 self._stop_if_stalled(status, last, now_s)
+                self._check_silence(status, now_s)
             elif supervisor.is_due and not status.document.pause:
                 status.deletions = DeletionsChecked("")
                 supervisor.start(self._request(status.document))
@@ -405,6 +417,17 @@ class Archiver:
             log.warning("vault %s: %s", status.name, status.error)
             supervisor.stop(status.error)
 
+    def _check_silence(self, status: ArchiveStatus, now_s: float) -> None:
+        """Reports a directory that hangs. The clients of remote stores have their own timeouts."""
+        silent_s = self._supervisors[status.document.id].silent_s
+        behind_s = 0.0 if status.behind_since_s is None else now_s - status.behind_since_s
+        hangs = min(silent_s, behind_s) >= SILENCE_S or silent_s >= IDLE_SILENCE_S
+        if hangs and status.state == OK and status.document.url.startswith("file:"):
+            log.warning("vault %s: %s", status.name, NO_RESPONSE)
+            status.state, status.error = UNAVAILABLE, NO_RESPONSE
+        elif status.error == NO_RESPONSE and silent_s < SILENCE_S and status.shipped_index is not None:
+            self._on_progress(status, status.shipped_index)
+
     def _on_failure(self, status: ArchiveStatus, reason: str, is_new: bool) -> None:
         if (status.state, status.error) != (REFUSED, reason):
             log.error("archiving to vault %s stopped: %s", status.name, reason)
@@ -438,6 +461,9 @@ class Archiver:
                 status.state, status.error = UNAVAILABLE, message
             case MaintenanceFailed(message):
                 log.warning("vault %s: its maintenance failed: %s", status.name, message)
+            case LeaseDenied() if self._state.may_be_deposed and status.state != REFUSED:
+                # The other writer is probably this member's successor, as after a pause. If not, the worker repeats it.
+                status.state, status.is_leased_elsewhere, status.lease_token = STARTING, True, ""
             case LeaseDenied(message, is_seen):
                 if is_seen and status.state != REFUSED:
                     log.error("cannot archive to vault %s: %s", status.name, message)

@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.internet.task import Clock
 
 from rewinddb.app.worker import run_job
+from rewinddb.backup.service import archiver
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
 from rewinddb.backup.service.service import BackupService
@@ -222,6 +223,8 @@ class FakeServer(SmallWorld):
         self.data.past = store
         self.launcher = make_launcher(self.clock)
         monkeypatch.setattr(pipe, "PROGRESS_INTERVAL_S", 0)
+        for name in ("SILENCE_S", "IDLE_SILENCE_S"):  # the workers are threads, which do not follow the fake clock
+            monkeypatch.setattr(archiver, name, float("inf"))
         in_thread = self.launcher.in_thread
         self.checkpoints = CheckpointManager(
             directory=kept,

@@ -44,6 +44,7 @@ class FakeLog:
         self.first_index = 1
         self.archivable_index = 10
         self.is_idle = True
+        self.may_be_deposed = False
         self.changes = {}  # entry -> timestamp; other entries change no data
         self.folder = "/log"
 
@@ -153,6 +154,28 @@ def test_claim_keeps_a_concurrent_change_and_applies_only_to_the_same_location(s
     server.documents.update(VAULTS, "main", lambda vault: replace(vault, url=url, required=False))
     server.worker().emit(ArchiveReady(10, LABEL))
     assert (server.vault().required, server.vault().claimed) == (False, url == "file:///main")
+
+
+def test_deposed_leader_does_not_take_its_successor_for_a_copy(server, caplog):
+    server.ready()
+    server.log.may_be_deposed = True
+    server.worker().emit(LeaseDenied("it writes", is_seen=True))
+    assert server.state == (STARTING, "") and server.status.is_leased_elsewhere and not caplog.records
+    server.log.may_be_deposed = False
+    server.worker().emit(LeaseDenied("it writes", is_seen=True))
+    assert server.state == (REFUSED, "it writes")
+
+
+@pytest.mark.parametrize("entries, seconds", [(1, 21), (0, 40)])
+def test_hanging_directory_is_unavailable_until_it_responds(server, entries, seconds):
+    server.ready()
+    server.tick(entries, seconds - 1)
+    assert server.state == (OK, "")
+    server.tick(entries)
+    assert server.state == (UNAVAILABLE, archiver_module.NO_RESPONSE)
+    server.worker().last_output_s = server.context.launcher.seconds()
+    server.tick()
+    assert server.state == (OK, "")
 
 
 def test_vault_leased_to_another_server_is_refused(server):
