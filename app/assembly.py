@@ -73,6 +73,7 @@ from rewinddb.server.integrity.service import suspect_rows
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
+from rewinddb.server.monitoring.health_issues import stall_issues
 from rewinddb.server.monitoring.issues import IssueRegistry
 from rewinddb.server.monitoring.service import add_monitoring, disk_issues
 from rewinddb.server.readers.delayed_responses import WatchedTables
@@ -438,6 +439,7 @@ class Assembly:
         """Yields the issues that concern only this server."""
         yield from self.log_time.issues()
         yield from [*self.space.issues()] or disk_issues(self.context.cluster)
+        yield from stall_issues(self.context.cluster)
         yield from self.features.integrity.issues()
         yield from certificate_issues()
         if self.is_started:  # until then, the catalog may be outdated
@@ -479,7 +481,9 @@ class Assembly:
             return ServerState.STARTING
         if not self.features.succession.fence.state.is_current:
             return ServerState.NOT_CURRENT
-        return ServerState.WAITING if self.node.leader_id is None or self.node.is_installing else ServerState.READY
+        if self.node.leader_id is None or self.node.is_installing:
+            return ServerState.WAITING
+        return ServerState.STALLED if self.context.cluster.is_withdrawn else ServerState.READY
 
     # -- callbacks of the log. The state that queries read is updated before any waiter is woken.
 

@@ -13,18 +13,18 @@ from contextlib import contextmanager
 from typing import Any, Final
 
 import click
-from rethinkdb.errors import ReqlPermissionError, ReqlRuntimeError
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
+from rewinddb.cli.status_reading import read_status, read_table
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, UNREACHABLE
+from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS, UNREACHABLE
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5
@@ -43,22 +43,6 @@ def _connect(flags: dict[str, Any]) -> Iterator[tuple[Output, AdminClient]]:
         yield output, client
 
 
-def _read(client: AdminClient, table: str, *, outdated: bool = False) -> list[Row]:
-    """Returns a system table's rows by ID. `outdated` reads the server's own state, which needs no leader."""
-    query = system_table(table, read_mode="outdated") if outdated else system_table(table)
-    return list(client.run(query.order_by("id"), f"read the table {table}"))
-
-
-def _read_unless(tolerated: type[Exception], client: AdminClient, table: str, *, outdated: bool) -> list[Row] | None:
-    """Like `_read`, but returns None if the driver raises `tolerated`."""
-    try:
-        return _read(client, table, outdated=outdated)
-    except ToolFailed as error:
-        if isinstance(error.__cause__, tolerated):
-            return None
-        raise
-
-
 @click.command(cls=SectionedCommand)
 @client_options
 def status(**flags: Any) -> None:
@@ -66,27 +50,15 @@ def status(**flags: Any) -> None:
 
     The exit code is 1 if the cluster has a problem or a critical issue. Warnings do not affect it.
     """
-    with _connect(flags) as (output, client):
-        local_view = _read(client, "members", outdated=True)
-        has_leader = any(row["is_leader"] for row in local_view)
-        members = _read(client, "members") if has_leader else local_view
-        server_id = client.server_id
-        contacted = next((row for row in local_view if row["server_id"] == server_id), None)
-        issues = _read_unless(ReqlPermissionError, client, "current_issues", outdated=not has_leader)
-        own = None
-        if is_proxy := contacted is None:  # the cluster behind it has answered
-            own = _read_unless(ReqlRuntimeError, client, "rewinddb_issues", outdated=not has_leader)
-            issues = [*(issues or ()), *(one for one in own if one not in (issues or ()))] if own else issues
-        # The user may lack permission for these tables, and servers of earlier releases do not have them.
-        processes = _read_unless(ReqlRuntimeError, client, "processes", outdated=not has_leader) or []
-        restorable = _read_unless(ReqlRuntimeError, client, "restorable", outdated=not has_leader) or []
-        vaults = _read_unless(ReqlRuntimeError, client, "vaults", outdated=False) if has_leader else None
+    output = Output(flags, json_indent=2)
+    with output.errors(name_options=False):
+        found = read_status(pop_connection_params(flags))
+    members, issues, processes, restorable = found.members, found.issues, found.processes, found.restorable
+    has_leader = found.has_leader
     if all(row["kind"] == "server" for row in processes):
         processes = []
-    problems = list(cluster_problems(members, contacted, has_leader=has_leader))
-    warnings = [] if vaults is None else list(vault_warnings(vaults))
-    if is_proxy and own is None:
-        warnings.append("The proxy's own issues are not shown: the table `rewinddb_issues` could not be read.")
+    problems = list(cluster_problems(members, found.contacted, has_leader=has_leader))
+    warnings = [*found.unknown, *(() if found.vaults is None else vault_warnings(found.vaults))]
     document = {
         "members": members,
         "processes": processes,
@@ -164,7 +136,8 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
     reachable = sum(row["health"] != UNREACHABLE for row in voters)
     quorum = len(voters) // 2 + 1
     if not has_leader:
-        yield "There is no leader: a majority of the voters is unreachable, or an election is in progress."
+        cause = "a majority of the voters is unreachable" if reachable < quorum else "an election is in progress"
+        yield f"There is no leader: {cause}."
         if contacted is not None and "leader_heard_ms_ago" in contacted:
             age_s = contacted["leader_heard_ms_ago"] / 1000
             yield f"{_label(contacted)} last heard from a leader {age_s:.1f} s ago; its data may be that stale."
@@ -175,7 +148,7 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
                 "`rewinddb serve --as-new-cluster`."
             )
     for row in members:
-        if row["health"] in (UNREACHABLE, DISK_LOW, DAMAGED):
+        if row["health"] in PROBLEMS:
             yield f"{_label(row)}: {row['health']}."
         ahead_ms = row.get("clock_ahead_ms", 0)
         if has_leader and abs(ahead_ms) > MAX_CLOCK_SKEW_MS:
@@ -246,7 +219,7 @@ def member() -> None:
 def list_members(**flags: Any) -> None:
     """List the members."""
     with _connect({**flags, "quiet": False}) as (output, client):  # the list is all that the command does
-        members = _read(client, "members")
+        members = read_table(client, "members")
         output.done(format_members(members, terminal_width()), members)
 
 
@@ -261,7 +234,7 @@ def invite(hours: float, learner: bool, **flags: Any) -> None:
     from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
     with _connect(flags) as (output, client):
-        members = _read(client, "members")
+        members = read_table(client, "members")
         if not members:
             raise ToolFailed("The server has not registered its address yet; try again shortly.")
         secret, invitation_id = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
@@ -291,7 +264,7 @@ member.add_command(
 def promote(name: str, **flags: Any) -> None:
     """Make a learner a voter once it has caught up. MEMBER is an ID or a name."""
     with _connect(flags) as (output, client):
-        row = _find_member(_read(client, "members"), name)
+        row = _find_member(read_table(client, "members"), name)
         query = system_table("members").get(row["id"]).update({"wanted": "voter"})
         client.write_once(f"promote member {row['id']}", query)
         output.done([f"{_label(row)} is a voter."], {"promoted": row["id"]})
@@ -303,7 +276,7 @@ def promote(name: str, **flags: Any) -> None:
 def remove(name: str, **flags: Any) -> None:
     """Remove a member, running or lost. It can rejoin only as a new member, with an empty data directory."""
     with _connect(flags) as (output, client):
-        row = _find_member(_read(client, "members"), name)
+        row = _find_member(read_table(client, "members"), name)
         client.write_once(f"remove member {row['id']}", system_table("members").get(row["id"]).delete())
         output.done([f"{_label(row)} was removed from the cluster."], {"removed": row["id"]})
 
@@ -314,13 +287,15 @@ def remove(name: str, **flags: Any) -> None:
 def transfer_leadership(name: str | None, **flags: Any) -> None:
     """Transfer leadership to MEMBER, or to the voter with the longest log."""
     with _connect(flags) as (output, client):
-        members = _read(client, "members")
+        members = read_table(client, "members")
         successor = _best_successor(members) if name is None else _find_member(members, name)
         member_id = successor["id"]
         query = system_table("members").get(member_id).update({"is_leader": True})
         client.write_once(f"transfer leadership to member {member_id}", query)
         deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
-        while not any(row["is_leader"] and row["id"] == member_id for row in _read(client, "members", outdated=True)):
+        while not any(
+            row["is_leader"] and row["id"] == member_id for row in read_table(client, "members", outdated=True)
+        ):
             if time.monotonic() >= deadline_s:
                 raise ToolFailed(f"Member {member_id} is not the leader yet; see `rewinddb status`.")
             time.sleep(POLL_INTERVAL_S)

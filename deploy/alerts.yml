@@ -16,7 +16,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} knows no leader: nothing can be written there"
-          description: "`rewinddb status` names the members that cannot be reached."
+          description: "`rewinddb status` names the members that are unreachable or slow."
 
       - alert: RewindDBMemberDown
         expr: min by (member) (rewinddb_member_up) == 0
@@ -25,6 +25,29 @@ groups:
         annotations:
           summary: "Member {{ $labels.member }} does not answer the others"
           description: "The cluster goes on while a majority is there: `rewinddb status` tells how many may still be lost."
+
+      - alert: RewindDBStalled
+        expr: rewinddb_stalled == 1
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} is held up by its {{ $labels.cause }}"
+          description: "`rewinddb status` says what it waits for, and for how long."
+
+      - alert: RewindDBSlowSyncs
+        expr: histogram_quantile(0.9, rate(rewinddb_log_sync_duration_seconds_bucket[5m])) > 0.25
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "One sync in ten takes more than {{ $value | humanizeDuration }} on {{ $labels.instance }}"
+          description: "Every durable write waits for a sync. Check the disk and its limits."
+
+      - alert: RewindDBFrequentElections
+        expr: max(increase(rewinddb_elections_total{kind="failover"}[1h])) > 3
+        labels: {severity: ticket}
+        annotations:
+          summary: "The cluster has lost its leader {{ $value | humanize }} times in an hour"
+          description: "Look for restarts, stalls and lost connections in the members' logs."
 
       - alert: RewindDBCriticalIssue
         expr: max by (type) (rewinddb_issues{critical="true"}) > 0

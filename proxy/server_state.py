@@ -10,6 +10,7 @@ class ServerState(Enum):
 
     STARTING = "starting"
     WAITING = "waiting for a leader or its data"
+    STALLED = "stalled, slow or cut off from the leader"
     READY = "ready"
     NOT_CURRENT = "demoted or replaced"
     STOPPING = "stopping"

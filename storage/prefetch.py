@@ -52,8 +52,8 @@ class Prefetcher:
         self._caches = caches
         self._tombstones = tombstones
         self._latency = latency
-        self._threads = ReadThreads()
-        self.load_keys = KeyLoader(partial(self._read, db), self._threads, caches, latency).load
+        self.threads = ReadThreads()
+        self.load_keys = KeyLoader(partial(self._read, db), self.threads, caches, latency).load
         self._secondary: Any = None
         self._secondary_version: int | None = None
         self._is_closed = False
@@ -124,10 +124,10 @@ class Prefetcher:
             self._latency.note_prefetch(waited_s)
             left -= 1
             if not left:
-                self._threads.resume(done)
+                self.threads.resume(done)
 
         for job in jobs:
-            self._threads.submit(job, soon, finished)
+            self.threads.submit(job, soon, finished)
 
     def _probe(self, batches: Iterable[list[bytes]]) -> float:
         waits_s = []
@@ -178,7 +178,7 @@ class Prefetcher:
     def close(self) -> None:
         """Waits for the reads in progress. Jobs that have not started finish without reading."""
         self._is_closed = True
-        self._threads.close()
+        self.threads.close()
         secondary, self._secondary = self._secondary, None
         if secondary is not None:
             secondary.close()

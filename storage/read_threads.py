@@ -38,6 +38,7 @@ class ReadThreads:
         self._resuming: deque[Callable[[], object]] = deque()
         self._unfinished = 0
         self._is_wake_posted = False
+        self.wake_count = 0  # grows while jobs complete
         self.resume = self._resuming.append
         """For a job's `done`: queues the continuation of a query."""
 
@@ -75,6 +76,7 @@ class ReadThreads:
 
     def _deliver(self, soon: Soon) -> None:
         self._is_wake_posted = False  # cleared first, so that a later result posts again
+        self.wake_count += 1
         results, resuming = self._results, self._resuming
         try:
             for _ in range(len(results)):

@@ -17,9 +17,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from rewinddb.model.clocks import MonotonicClock
-from rewinddb.operating_system.os_calls import monotonic_seconds
-
 _log = logging.getLogger("rewinddb.wal")
 
 SyncCallback = Callable[[OSError | None], None]
@@ -145,39 +142,3 @@ def _error_of(result: object) -> OSError:
 
 def _unexpected(answer: object) -> OSError:
     return OSError(errno.EIO, f"a sync returned an unexpected result: {answer!r}")
-
-
-class SyncTimer:
-    """Measures sync latency. A sync still in flight is included, so that a stalled disk shows up."""
-
-    def __init__(self, seconds: MonotonicClock = monotonic_seconds) -> None:
-        self._seconds = seconds
-        self._began_s: float | None = None
-        self._longest_s = 0.0
-
-    def time_blocking(self, sync: Callable[[int], object], handle: int) -> None:
-        """Runs and times a blocking sync."""
-        self._began_s = self._seconds()
-        sync(handle)
-        self._end()
-
-    def time_async(self, ended: SyncCallback) -> SyncCallback:
-        """Starts timing an asynchronous sync. Returns the completion callback to use instead of `ended`."""
-        self._began_s = self._seconds()
-
-        def end(error: OSError | None) -> None:
-            self._end()
-            ended(error)
-
-        return end
-
-    def _end(self) -> None:
-        began_s, self._began_s = self._began_s, None
-        if began_s is not None:
-            self._longest_s = max(self._longest_s, self._seconds() - began_s)
-
-    def longest_s(self) -> float:
-        """The duration of the longest sync since the previous call."""
-        longest_s, self._longest_s = self._longest_s, 0.0
-        began_s = self._began_s  # the writer thread may clear it concurrently
-        return longest_s if began_s is None else max(longest_s, self._seconds() - began_s)

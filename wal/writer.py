@@ -26,7 +26,7 @@ from queue import SimpleQueue
 from typing import Final
 
 from rewinddb.model.errors import RewindError, SyncFailed
-from rewinddb.wal.async_sync import AsyncSyncer, SyncTimer
+from rewinddb.wal.async_sync import AsyncSyncer
 from rewinddb.wal.deleted_segments import recreate_segment
 from rewinddb.wal.disk_full import DiskFullRetry
 from rewinddb.wal.files import Files, OsFiles, fatal_error, write_all, write_zeros
@@ -35,6 +35,7 @@ from rewinddb.wal.reader import EntryReader, OpenedLog
 from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Kind, Record, encode
 from rewinddb.wal.recycling import RetainSegment, SegmentRecycler, retain_none
 from rewinddb.wal.segment import DEFAULT_SEGMENT_BYTES, LOG_ID_BYTES, Segment, SegmentHeader, page_end, segment_name
+from rewinddb.wal.sync_timer import SyncTimer
 from rewinddb.wal.synced_end import SyncedEndFile
 
 _log = logging.getLogger("rewinddb.wal")
@@ -281,9 +282,11 @@ class LogWriter:
         if size > SHORT_BYTES or until + HEADER_BYTES > self._segment_bytes or page_end(until) > self._size:
             return False
         try:
+            began_s = self.sync_times.seconds()
             end, positions = self._write(records)
             self._in_flight = group = WrittenGroup(end, positions, size, callbacks)
-            if not syncs.begin(self._handle, self.sync_times.time_async(partial(self._short_synced, group))):
+            self.sync_times.begin(began_s)
+            if not syncs.begin(self._handle, partial(self._short_synced, group)):
                 self._in_flight = None
                 self._enqueue(group)
         except Exception as error:
@@ -297,6 +300,7 @@ class LogWriter:
         """Completes an asynchronous sync. Held items go first, because the callbacks may append more records."""
         self._in_flight = None
         try:
+            self.sync_times.end()
             if error is not None:
                 raise error
             self._mark_synced(group.end, group.positions)
@@ -358,7 +362,7 @@ class LogWriter:
     def _execute(self, command: QueueItem) -> bool:
         """Returns False after a `Close`."""
         if isinstance(command, WrittenGroup):
-            self.sync_times.time_blocking(self._files.datasync, self._handle)
+            self._sync()
             self._mark_synced(command.end, command.positions)
             self._bytes_out += command.size
             for done in command.callbacks:
@@ -411,8 +415,13 @@ class LogWriter:
             # More large groups are likely to follow a large one, and each chunk has to reacquire the GIL.
             chunk_bytes = ZERO_FILL_BYTES if end - start < ZERO_FILL_BYTES else GROW_BYTES
             self.space.retry(lambda: self._grow(until, chunk_bytes))
-        self.sync_times.time_blocking(self._files.datasync, self._handle)
+        self._sync()
         self._mark_synced(end, positions)
+
+    def _sync(self) -> None:
+        self.sync_times.begin()
+        self._files.datasync(self._handle)
+        self.sync_times.end()
 
     # -- the caller and the thread
 

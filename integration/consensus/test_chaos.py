@@ -2,6 +2,7 @@
 
 import pytest
 
+from integration.consensus.chaos import degradation
 from integration.consensus.chaos.clean_stop import was_disturbed
 from integration.consensus.chaos.runner import report, run_seed
 from integration.kit.clusters import Cluster
@@ -12,6 +13,24 @@ from integration.kit.waiting import wait_until
 @pytest.mark.parametrize("is_aged", [False, True], ids=["new", "aged"])
 def test_invariants_hold_under_concurrent_changes_and_faults(rng, tmp_path, is_aged):
     history = run_seed(2 * rng.randrange(1 << 31) + is_aged, tmp_path)
+    assert not history.violations, report(history)
+
+
+@pytest.mark.needs("cc")
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize(
+    "size, kinds",
+    [
+        (3, ["hanging_syncs", "hanging_flushes"]),
+        pytest.param(3, ["slow_syncs", "slow_links", "unable_to_dial"], marks=pytest.mark.extended),
+        pytest.param(3, ["blocked_writes", "paused", "starved"], marks=pytest.mark.extended),
+        pytest.param(3, ["ordinary_load"], marks=pytest.mark.extended),
+        pytest.param(1, ["hanging_syncs", "hanging_flushes", "blocked_writes"], marks=pytest.mark.extended),
+    ],
+    ids=lambda value: value if isinstance(value, int) else value[0],
+)
+def test_slow_failures_are_reported_and_worked_around(rng, tmp_path, size, kinds):
+    history = degradation.run_seed(3 * rng.randrange(1 << 30) + (size > 1), tmp_path, kinds)
     assert not history.violations, report(history)
 
 

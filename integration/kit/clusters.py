@@ -46,10 +46,16 @@ def reset_on_close(connected):
 
 
 class LinkProxies:
-    """The proxies of a cluster, on their own thread. `cut` holds the partitioned (from, to) pairs of member IDs."""
+    """The proxies of a cluster, on their own thread. Their faults are given by (from, to) pairs of member IDs.
+
+    Attributes:
+        cut: The bytes in that direction are held back.
+        firewalled: So are all bytes of the connections that are opened in that direction.
+        delays_s: How long the bytes in that direction take.
+    """
 
     def __init__(self):
-        self.cut = set()
+        self.cut, self.firewalled, self.delays_s = set(), set(), {}
         self.server_tls = self.client_tls = None  # the members' own certificate lets a proxy read a TLS handshake
         self._connections = {}  # (source, target): the writers of both ends
         self._loop = asyncio.new_event_loop()
@@ -121,20 +127,33 @@ class LinkProxies:
             back, forth = await asyncio.open_connection("127.0.0.1", port, ssl=self.client_tls)
             forth.write(first)
             self._connections[pair] = (writer, forth)
-            await asyncio.gather(self._pump(reader, forth, pair), self._pump(back, writer, pair and pair[::-1]))
+            await asyncio.gather(
+                self._pump(reader, forth, pair, pair), self._pump(back, writer, pair and pair[::-1], pair)
+            )
         except (OSError, asyncio.IncompleteReadError):
             return
         finally:
             writer.close()
 
-    async def _pump(self, reader, writer, pair):
-        """Forwards bytes, and holds them back while the pair is partitioned."""
+    async def _pump(self, reader, writer, pair, opened):
+        """Forwards the bytes of the direction `pair`, on a connection that was opened in the direction `opened`."""
+
+        async def write_late(earlier, delay_s, data):
+            await asyncio.gather(earlier, asyncio.sleep(delay_s))
+            if not writer.is_closing():
+                writer.write(data)
+
+        late = asyncio.gather()
         try:
             while data := await reader.read(1 << 16):
-                while pair in self.cut:
+                while pair in self.cut or opened in self.firewalled:
                     await asyncio.sleep(0.02)
-                writer.write(data)
+                if pair in self.delays_s or not late.done():
+                    late = asyncio.ensure_future(write_late(late, self.delays_s.get(pair, 0), data))
+                else:
+                    writer.write(data)
                 await writer.drain()
+            await late
         except OSError:
             return
         finally:

@@ -18,10 +18,11 @@ from integration.manual.test_runbooks import INSTALL
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.service import AlertService, Duty
 from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.alerts.targets_table import parse_target
 from tests.requirements import find_alertmanager
+from tests.server.alerts.alone import local_store
 
 
 @pytest.fixture
@@ -36,11 +37,13 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     flags = f"--config.file={tmp_path}/am.yml", f"--storage.path={tmp_path}/am", "--cluster.listen-address="
     url = run(find_alertmanager(), *flags)
     targets = {"am": parse_target("am", {"kind": "alertmanager", "url": url})}
-    issues, stored = [], [""]
+    issues, stored, stores = [], [""], []
 
     def service(cluster_id):
+        stores.append(local_store(stored[-1], stored.append, cluster_id))
         return AlertService(
-            LocalAlertStore(stored[-1], stored.append, cluster_id),
+            stores[-1],
+            duty=lambda: Duty(is_leader=True),
             issues=lambda: issues,
             targets=lambda: targets,
             source=lambda: AlertSource("a", cluster_id),
@@ -53,6 +56,7 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
     def wait_for(alerts, severities):
         def is_so():
             alerts.tick()
+            stores[-1].tick()
             return [alert["labels"]["severity"] for alert in json.loads(http_get(f"{url}/api/v2/alerts"))] == severities
 
         wait_until(is_so, f"alerts of {severities}")

@@ -5,12 +5,14 @@
     state           when a lasting issue becomes an alert, and when that is resolved
     accidents       which destructive queries become an alert
     routine         which of them are routine work
+    store           the alerts in memory, and their record in the log or the data directory
+    watchdog        the alert about a blocked event loop
     service         which target is notified of what, and when
     messages        the payload for each kind of target
     splitting       long texts in parts
     delivery        HTTP and SMTP requests
 
-Deliveries are recorded in the log, so that a new leader neither repeats nor omits them.
+Alerts are sent from memory and recorded afterwards, so that a new leader omits none, and rarely repeats one.
 
 A long message for `slack` is split between sentences into parts of 2,000 characters, which Discord accepts too.
 PagerDuty's summary has the first sentences, and its details have all.

@@ -1,8 +1,8 @@
 """Notifies targets of alerts. The leader does it; without a leader, one of the remaining servers does.
 
-A notification is recorded after the target has accepted it, and each target has one request in flight at a time. So an
-unreachable target gets everything later, and a duplicate is sent only if the leader fails, stops or steps down
-between the two steps.
+Every member tracks how long each issue has lasted, so a change of leader delays no alert. Each target has one request
+in flight at a time, and an unreachable target gets everything later. A duplicate is sent only if a server is lost or
+deposed before it has recorded a delivery.
 """
 
 from __future__ import annotations
@@ -10,11 +10,10 @@ from __future__ import annotations
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final, Protocol
+from typing import Final, NamedTuple
 from uuid import uuid4
 
-import msgspec
-from twisted.internet.defer import Deferred, succeed
+from twisted.internet.defer import Deferred
 
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock
@@ -24,7 +23,6 @@ from rewinddb.model.issue import Issue
 from rewinddb.server.alerts import ALERT_TEST, DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.delivery import DeliveryFailed, MessageRefused
 from rewinddb.server.alerts.documents import (
-    ALERTS,
     RESOLVED,
     Alert,
     AlertTarget,
@@ -41,8 +39,9 @@ from rewinddb.server.alerts.state import (
     undelivered,
     with_delivery,
 )
-from rewinddb.server.host.background_task import BackgroundTask, document_update_task
-from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
+from rewinddb.server.alerts.store import AlertStore
+from rewinddb.server.host.background_task import BackgroundTask
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row
 
 log = logging.getLogger("rewinddb.server")
@@ -62,76 +61,20 @@ SUBJECT: Final = "alerts"  # `SharedStatus` subject under which the leader publi
 
 Send = Callable[[AlertTarget, AlertSource, Sequence[Notification]], Deferred[None]]
 """Notifies a target of alerts. Fails with a RewindError that gives the reason."""
-Modify = Callable[[Mapping[str, Alert]], Mapping[str, Alert | None]]
-"""Given all alerts, returns those to store, with None for those to delete."""
 
 
-class AlertStore(Protocol):
-    """Storage for alerts and their delivery state."""
+class Duty(NamedTuple):
+    """Which alerts a server sends. Any server follows up on those that it has sent and could not record.
 
-    @property
-    def is_active(self) -> bool:
-        """Whether this server is responsible for sending these alerts."""
-
-    def alerts(self) -> Mapping[str, Alert]: ...
-
-    def update(self, modify: Modify) -> Deferred[None]:
-        """Calls `modify` once no other change is in flight, and stores its result."""
-
-
-class ReplicatedAlertStore:
-    """Stores alerts in the replicated log, for whichever member is the leader."""
-
-    def __init__(self, documents: SystemDocuments) -> None:
-        self._documents = documents
-
-    @property
-    def is_active(self) -> bool:
-        return self._documents.is_leader()
-
-    def alerts(self) -> Mapping[str, Alert]:
-        return self._documents.all(ALERTS)
-
-    def update(self, modify: Modify) -> Deferred[None]:
-        return self._documents.change(
-            lambda catalog: [
-                ALERTS.delete(key) if alert is None else ALERTS.put(catalog, key, alert)
-                for key, alert in modify(ALERTS.all(catalog)).items()
-            ]
-        )
-
-
-class LocalAlertStore:
-    """Stores the no-leader alert, which cannot be written to the log, in the data directory.
-
-    It survives the restart that usually ends the outage. `stored` is the text last passed to `store`.
+    Attributes:
+        is_leader: It is responsible for all alerts.
+        fires: Otherwise, the types of the new alerts that it sends.
+        knows: The only types of issue whose absence it can tell, or None for all.
     """
 
-    is_active = True
-
-    def __init__(self, stored: str, store: Callable[[str], None], cluster_id: str) -> None:
-        self._store = store
-        self._cluster_id = cluster_id
-        self._alerts: dict[str, Alert] = {}
-        try:
-            self._alerts = msgspec.json.decode(stored or "{}", type=dict[str, Alert])
-        except msgspec.DecodeError as error:
-            log.warning("this server's alert state is corrupt; resolve open alerts at the targets: %s", error)
-
-    def alerts(self) -> Mapping[str, Alert]:
-        return self._alerts
-
-    def update(self, modify: Modify) -> Deferred[None]:
-        self._alerts = {
-            key: replace(alert, cluster_id=alert.cluster_id or self._cluster_id)
-            for key, alert in {**self._alerts, **modify(self._alerts)}.items()
-            if alert is not None
-        }
-        try:
-            self._store(msgspec.json.encode(self._alerts).decode())
-        except OSError as error:  # a full disk may be the cause of the outage, and must not suppress the alert
-            log.warning("could not store this server's alert state; keeping it in memory: %s", error)
-        return succeed(None)
+    is_leader: bool = False
+    fires: Collection[str] = ()
+    knows: Collection[str] | None = None
 
 
 @dataclass(slots=True)
@@ -145,8 +88,6 @@ class _Delivery:
     failing_since_s: float = 0.0
     repeated_s: float = float("-inf")
     delivered_ms: int | None = None
-    unwritten: dict[str, str] = field(default_factory=dict)
-    """States that the target has received but the store has not yet recorded, by alert ID."""
     retry: tuple[dict[str, str], Sequence[str]] | None = None
     """(states by alert ID, the email recipients who still lack that message)."""
     refused: Collection[str] = ()
@@ -160,6 +101,7 @@ class AlertService:
         self,
         store: AlertStore,
         *,
+        duty: Callable[[], Duty],
         issues: Callable[[], Iterable[Issue]],
         targets: Callable[[], Mapping[str, AlertTarget]],
         source: Callable[[], AlertSource],
@@ -170,6 +112,7 @@ class AlertService:
     ) -> None:
         """`seconds` is a monotonic clock, `now_ms` the log's clock."""
         self._store = store
+        self._duty = duty
         self._issues = issues
         self._targets = targets
         self._source = source
@@ -181,24 +124,20 @@ class AlertService:
         self._debouncer = AlertDebouncer(delays)
         self._deliveries: dict[str, _Delivery] = {}
         self._ticks = 0
-        self._writing = document_update_task("recording alerts")
 
     def tick(self) -> None:
-        if not self._store.is_active:
-            self._debouncer = AlertDebouncer(self._delays)
-            self._deliveries.clear()  # deliveries in flight finish, and are recorded if the log accepts that
-            return
-        targets = self._enabled()
-        self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
-        if (
-            self._ticks % self._check_every_ticks == 0
-            and not self._writing.is_running
-            and (targets or self._store.alerts())
-        ):
-            self._evaluate()
+        targets, duty = self.enabled_targets(), self._duty()
+        if self._ticks % self._check_every_ticks == 0 and (targets or self._store.alerts()):
+            self._evaluate(duty)
         self._ticks += 1
+        if not duty.is_leader and not self._store.unrecorded():
+            targets = {}
+        self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
         for name, target in targets.items():
-            self._notify(name, target)
+            self._notify(name, target, self._own_alerts(duty))
+
+    def enabled_targets(self) -> dict[str, AlertTarget]:
+        return {name: target for name, target in self._targets().items() if target.enabled}
 
     def rows(self) -> Iterator[Row]:
         """The rows of `alert_targets`."""
@@ -240,21 +179,24 @@ class AlertService:
 
     # -- internals
 
-    def _enabled(self) -> dict[str, AlertTarget]:
-        return {name: target for name, target in self._targets().items() if target.enabled}
+    def _own_alerts(self, duty: Duty) -> Mapping[str, Alert]:
+        return self._store.alerts() if duty.is_leader else self._store.unrecorded()
 
-    def _evaluate(self) -> None:
-        """Records the alerts that have fired, changed or been resolved."""
-        issues, now_s, now_ms = group_issues(self._issues()), self._seconds(), self._now_ms()
+    def _evaluate(self, duty: Duty) -> None:
+        """Updates the alerts that have fired, changed or been resolved."""
+        issues, own, recorded = group_issues(self._issues()), self._own_alerts(duty), self._store.recorded()
+        known = {key: alert for key, alert in own.items() if duty.knows is None or alert.type in duty.knows}
+        targets = {name: target.critical_only for name, target in self.enabled_targets().items()}
+        changes = self._debouncer.changes(issues, known, targets, self._seconds(), self._now_ms())
 
-        def changes(alerts: Mapping[str, Alert]) -> dict[str, Alert | None]:
-            targets = {name: target.critical_only for name, target in self._enabled().items()}
-            return self._debouncer.changes(issues, alerts, targets, now_s, now_ms)
+        def is_own(key: str) -> bool:
+            if duty.is_leader or (key in known and (known[key].is_open or key not in issues)):
+                return True
+            return issues[key].kind in duty.fires and not (key in recorded and recorded[key].is_open)
 
-        if changes(self._store.alerts()):  # usually there are none, and the catalog lock is not needed
-            self._writing.start(self._store.update, changes)
+        self._store.update({key: alert for key, alert in changes.items() if is_own(key)})
 
-    def _notify(self, name: str, target: AlertTarget) -> None:
+    def _notify(self, name: str, target: AlertTarget, alerts: Mapping[str, Alert]) -> None:
         now_s = self._seconds()
         delivery = self._deliveries.get(name)
         if delivery is None:
@@ -267,14 +209,13 @@ class AlertService:
             delivery.error, delivery.retry = "", None
         if not delivery.task.is_due and (not delivery.refused or delivery.task.is_running):
             return
-        alerts, critical_only = self._store.alerts(), target.critical_only
+        critical_only = target.critical_only
         pending = undelivered(alerts, name, critical_only)
         if not delivery.task.is_due and all(alert.id in delivery.refused for alert in pending):
             return
         delivery.refused = ()
         delivery.task.make_due()
-        states = {alert.id: state_for(alert, critical_only) for alert in pending}
-        unsent = {key: state for key, state in states.items() if delivery.unwritten.get(key) != state}
+        unsent = {alert.id: state_for(alert, critical_only) for alert in pending}
         repeated = []
         if target.kind == ALERTMANAGER and now_s - delivery.repeated_s >= REPEAT_S:
             delivery.repeated_s = now_s
@@ -289,8 +230,6 @@ class AlertService:
             if delivery.retry is not None and delivery.retry[0] == unsent:
                 target = replace(target, mail_to=list(delivery.retry[1]))
             delivery.task.start(self._deliver, name, delivery, unsent, self._send(target, self._source(), sent))
-        elif pending:
-            delivery.task.start(self._persist_deliveries, name, delivery)
 
     def _as_event(self, alert: Notification, target: AlertTarget) -> Notification:
         """Formats an alert that fires once and is never resolved. For Alertmanager, it has an end time."""
@@ -305,8 +244,7 @@ class AlertService:
             self._on_failure(name, delivery, states, error)
         else:
             self._clear_error(name)
-            self._mark_delivered(delivery, states)
-        await self._persist_deliveries(name, delivery)
+            self._mark_delivered(name, delivery, states)
 
     def _clear_error(self, name: str) -> None:
         delivery = self._deliveries.get(name)
@@ -315,24 +253,13 @@ class AlertService:
             delivery.error = ""
             delivery.task.make_due()
 
-    def _mark_delivered(self, delivery: _Delivery, states: Mapping[str, str]) -> None:
+    def _mark_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
         delivery.retry = None
         delivery.backoff.reset()
         delivery.delivered_ms = self._now_ms()
-        delivery.unwritten |= states
-
-    async def _persist_deliveries(self, name: str, delivery: _Delivery) -> None:
-        """Records completed deliveries. If the write fails, the next tick retries."""
-
-        def changes(alerts: Mapping[str, Alert]) -> dict[str, Alert]:
-            if name not in self._targets():
-                return {}  # removed meanwhile, together with its delivery state
-            states = delivery.unwritten.items()
-            return {key: with_delivery(alerts[key], name, state) for key, state in states if key in alerts}
-
-        if delivery.unwritten:
-            await self._store.update(changes)
-            delivery.unwritten.clear()
+        if name in self._targets():  # otherwise it was removed meanwhile, together with its delivery state
+            alerts = self._own_alerts(self._duty())
+            self._store.update({key: with_delivery(alerts[key], name, states[key]) for key in states if key in alerts})
 
     def _on_failure(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
         if not isinstance(error, RewindError):
@@ -340,7 +267,7 @@ class AlertService:
         if isinstance(error, DeliveryFailed) and error.retry_to:
             delivery.retry = (states, error.retry_to)
         elif isinstance(error, DeliveryFailed) and error.delivered:
-            self._mark_delivered(delivery, {key: state for key, state in states.items() if key in error.delivered})
+            self._mark_delivered(name, delivery, {key: states[key] for key in states if key in error.delivered})
         delivery.refused = states.keys() if isinstance(error, MessageRefused) else ()
         now_s, text = self._seconds(), str(error) or type(error).__name__
         if not delivery.error:

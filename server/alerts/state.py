@@ -93,9 +93,7 @@ class AlertDebouncer:
                 changes[key] = _with_issue(alerts[key], issues[key])
         for key, since_s in self._present_since_s.items():
             if key not in open_alerts and now_s - since_s >= self._delays.begin_after_s:
-                changes[key] = _fired(
-                    key, issues[key], alerts.get(key), targets, now_ms - int(1000 * (now_s - since_s))
-                )
+                changes[key] = fired(key, issues[key], alerts.get(key), targets, now_ms - int(1000 * (now_s - since_s)))
         for key, since_s in self._absent_since_s.items():
             if now_s - since_s >= self._delays.resolve_delay_s(alerts[key].times):
                 changes[key] = replace(alerts[key], until_ms=now_ms - int(1000 * (now_s - since_s)))
@@ -107,7 +105,7 @@ def _with_issue(alert: Alert, issue: Issue) -> Alert:
     return replace(alert.with_severity(critical=issue.is_critical), description=issue.description, info=issue.info)
 
 
-def _fired(key: str, issue: Issue, previous: Alert | None, targets: Targets, since_ms: int) -> Alert:
+def fired(key: str, issue: Issue, previous: Alert | None, targets: Targets, since_ms: int) -> Alert:
     """Returns an alert that fires, or fires again.
 
     A target that never received the resolution is not notified of the recurrence.

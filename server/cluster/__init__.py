@@ -8,9 +8,10 @@
     data_loss_guard, quorum_recovery            guards against founding by mistake; recovery after quorum loss
     new_log                                     the log of a cluster that starts from copied data
     listener, links, network, startup_ports     the cluster port and connections to the other members
-    member_status, shared_status, health        status reports
+    member_status, shared_status                status reports
+    progress, link_delays, elections            what a member measures for its report
+    health, slow_leader, leadership_transfer    the judgement of those reports, and stepping down
     snapshots, snapshot_files                   Raft snapshots
-    slow_leader                                 makes a slow leader step down
     cluster_evaluator                           whether a query may run on this member
     servers                                     the members as RethinkDB's system tables show them
 

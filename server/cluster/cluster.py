@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.consensus.messages import ConfChange, ConfState
 from rewinddb.consensus.node import Node
+from rewinddb.consensus.tracker import Flow
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import SystemEffect
@@ -26,9 +27,13 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
 from rewinddb.reql.context.responses import ATOM, SERVER_ADDRESS, QueryContext, Response
 from rewinddb.server.cluster.control_messages import CONTROL_PREFIX, KIND_BYTES, Control
-from rewinddb.server.cluster.health import member_health, member_metrics
+from rewinddb.server.cluster.elections import ElectionCounter
+from rewinddb.server.cluster.health import ClusterView, Health, judge, leaderless_cause, member_metrics
+from rewinddb.server.cluster.health_labels import SLOW
+from rewinddb.server.cluster.leadership_transfer import SLOW_DRAIN_TIMEOUT_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
 from rewinddb.server.cluster.member_queries import update_member
 from rewinddb.server.cluster.member_status import (
+    STATUS_TTL_S,
     MemberStatus,
     MemberStatuses,
     encode_status,
@@ -48,7 +53,8 @@ from rewinddb.server.cluster.members import (
     role_of,
     split_address,
 )
-from rewinddb.server.data.admission import WriteHold
+from rewinddb.server.cluster.progress import WINDOW_S, ProgressMonitor
+from rewinddb.server.cluster.slow_leader import is_much_faster
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.loop_lag import LoopLag
@@ -61,7 +67,9 @@ SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
 POLL_INTERVAL_S: Final = 0.02
 OLD_LEADER_TIMEOUT_S: Final = 2.0  # after a leader change, the old leader's unresolved writes fail after this time
 STEP_DOWN_INTERVAL_S: Final = 5.0
+NO_SUCCESSOR_LOG_INTERVAL_S: Final = 60.0
 UNFIT_DELAY_TIMEOUTS: Final = 2  # an unfit member campaigns this much later: only its log may be able to win
+HEARD_S: Final = 2.0  # a member reports every second
 REMOVED_LINK_GRACE_S: Final = 1.0  # keeps the link to a removed member open so that it learns of its removal
 
 REMOVED_ERROR: Final = RewindError(
@@ -85,43 +93,9 @@ class Links(Protocol):
         """Sets the members to connect to, and closes other links."""
 
     def is_linked(self, member: int) -> bool: ...
+    def sent_bytes(self, member: int) -> int: ...
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
         """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
-
-
-WRITE_DRAIN_TIMEOUT_S: Final = 1.0  # no new write starts during this time
-
-
-class LeadershipTransfer:
-    """Delays a leadership transfer until running writes have finished. Other writes wait for the next leader.
-
-    A query that writes for longer than `drain_s` fails with an error that says that it was partly applied.
-    """
-
-    def __init__(self, node: Node, replica: Replica, reactor: Any) -> None:
-        self._node = node
-        self._replica = replica
-        self._reactor = reactor
-        self._successor = 0
-        self._until_s = 0.0
-        self._is_waiting = False
-
-    def transfer_to(self, member_id: int, drain_s: float = WRITE_DRAIN_TIMEOUT_S) -> None:
-        """Transfers leadership as soon as that interrupts no query. A later call replaces an earlier one."""
-        self._successor = member_id
-        until_s = self._reactor.seconds() + drain_s
-        self._until_s = min(self._until_s, until_s) if self._is_waiting else until_s
-        if not self._is_waiting:
-            self._is_waiting = True
-            Deferred.fromCoroutine(self._transfer()).addErrback(lambda failure: log.error("%s", failure.getTraceback()))
-
-    async def _transfer(self) -> None:
-        def has_writers() -> bool:
-            return self._node.is_leader and self._replica.has_active_writers and self._reactor.seconds() < self._until_s
-
-        async with self._replica.admission.draining(WriteHold(), self._reactor, self._until_s, has_writers):
-            self._is_waiting = False
-            self._node.transfer_leadership(self._successor)  # the node rejects proposals from now on
 
 
 class Cluster:
@@ -137,6 +111,8 @@ class Cluster:
     Attributes:
         is_out_of_space: Returns whether writes are refused or waiting for lack of space.
         on_disk_status: Called when another member reports a full disk.
+        health: This member's, as of the last second.
+        is_withdrawn: It is not ready for clients, because it would delay them and another member would not.
     """
 
     def __init__(
@@ -158,8 +134,8 @@ class Cluster:
         storage_status: Callable[[], StorageStatus | None],
         propose: Callable[[list[Effect]], Deferred[None]],
         on_removed: Callable[[RewindError], None],
-        longest_sync_ms: Callable[[], float] = lambda: 0.0,
-        slow_seconds: Callable[[], int] = lambda: 0,
+        stalls: LoopLag,
+        progress: ProgressMonitor,
         election_timeout_s: float = 0.0,
     ) -> None:
         self._silence_s = old_leader_silence_s(election_timeout_s)
@@ -170,9 +146,11 @@ class Cluster:
         self.storage_status = storage_status
         self.is_out_of_space: Callable[[], bool] = lambda: False
         self.on_disk_status: Callable[[], object] = lambda: None
-        self.stalls = LoopLag(timers)
-        self._longest_sync_ms = longest_sync_ms
-        self._slow_seconds = slow_seconds
+        self.stalls = stalls
+        self.elections = ElectionCounter(reactor.seconds)
+        self.health = Health("ok")
+        self.is_withdrawn = False
+        self._progress = progress
         self._node = node
         self._catalog = catalog
         self._links = links
@@ -186,17 +164,18 @@ class Cluster:
         self._propose = propose
         self._on_removed = on_removed
         self._leadership_transfer = LeadershipTransfer(node, replica, reactor)
-        self._member_statuses = MemberStatuses(reactor.seconds, self.now_ms)
+        self._member_statuses = MemberStatuses(me.member_id, reactor.seconds, self.now_ms)
+        self.delays = self._member_statuses.delays
         self._handlers: dict[bytes, Callable[[int, bytes], None]] = {
             Control.STATUS: self._on_status,
             Control.REMOVAL_NOTICE: lambda member, message: self._on_removed(REMOVED_ERROR),
         }
         self.every_second: Final = PeriodicTasks(
-            self._send_status,
+            progress.tick,
+            self._check_links,
+            self.fitness_changed,
             self._update_own_document,
             self._check_leadership,
-            self._check_disk,
-            self._check_fitness,
             self.reconcile,
         )
         self._timers = timers
@@ -208,8 +187,10 @@ class Cluster:
         self._led_raft_term = 0  # the last in which this member was the leader
         self._pending_change = 0  # the log index of the last change proposed here
         self._stepped_down_s = self._found_no_successor_s = float("-inf")
+        self._linked_ticks: dict[int, int] = {}  # for how long each outgoing link has been up
+        self._unlinked_ticks = 0
         self._document_update = BackgroundTask("the update of this member's document", log, level=logging.INFO)
-        self._reported_disk = self._reported_leaderless = False
+        self._reported_leaderless = False
 
     # -- state
 
@@ -352,11 +333,15 @@ class Cluster:
             self._node.silent_ms,
             self.me.address,
             self.now_ms(),
-            round(self._longest_sync_ms(), 1),
+            round(self._progress.longest_sync_ms, 1),
             self.is_stopping,
             self.storage_status(),
-            self._slow_seconds(),
+            self._progress.slow_seconds,
             is_disk_full=self.is_out_of_space(),
+            progress=self._progress.progress,
+            round_trips=self.delays.round_trips(),
+            unlinked_s=self._unlinked_ticks,
+            recent_elections=self.elections.recent(),
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -375,16 +360,34 @@ class Cluster:
         status = self.status_of(member_id)
         return None if status is None else status.connected
 
+    def view(self, own: MemberStatus | None = None) -> ClusterView:
+        """Returns what `judge` needs. `own` is this member's status, if the caller has it."""
+        core, conf = self._node.core, self.conf
+        others = {*core.others, *self._documents} - {self.member_id}
+        statuses = {one: status for one in others if (status := self.status_of(one))}
+        tracked = core.tracker.progress if core.is_leader else {}
+        return ClusterView(
+            self.leader_id,
+            {*conf.voters, *conf.voters_outgoing},
+            {*conf.learners, *conf.learners_next},
+            {one: member.name for one, member in self._documents.items()},
+            {**statuses, self.member_id: own or self.status()},
+            starting=[
+                one for one in others if self._links.is_linked(one) and self._linked_ticks.get(one, 0) <= STATUS_TTL_S
+            ],
+            receiving=[one for one, progress in tracked.items() if progress.flow is Flow.SNAPSHOT],
+        )
+
     def member_status_fields(self, member: Member) -> dict[str, Any]:
         """Returns the status fields of a member's row in `rethinkdb.members`."""
         member_id, core = member.member_id, self._node.core
-        status = self.status_of(member_id)
+        view = self.view()
+        status = view.statuses.get(member_id)
         is_tracked = core.is_leader and member_id != self.member_id
         progress = core.tracker.progress.get(member_id) if is_tracked else None
-        health = member_health(member, self.conf, status, progress, self._links.is_linked(member_id))
-        shipped = self._links.snapshot_progress(member_id)
+        metrics = member_metrics(status, progress, core.log.committed, self._links.snapshot_progress(member_id))
         clock = {"clock_ahead_ms": self._member_statuses.ahead_ms(member_id)} if status is not None else {}
-        return {"health": health, **member_metrics(status, progress, core.log.committed, shipped), **clock}
+        return {"health": judge(member_id, view).label, **metrics, **clock}
 
     def log_malformed(self, member: int, error: Exception) -> None:
         """Logs that a member sent something malformed."""
@@ -450,7 +453,9 @@ class Cluster:
 
     def leadership_changed(self) -> None:
         """Called when the known leader changes."""
-        before, now = self._previous_leader, self._node.leader_id
+        before, now, core = self._previous_leader, self._node.leader_id, self._node.core
+        if now is not None:
+            self.elections.on_leader(core.raft_term, is_transfer=core.transfer_term == core.raft_term)
         if now is not None and (now != before or self._reported_leaderless):
             self._reported_leaderless = False
             log.info("member %d is the leader", now)
@@ -504,10 +509,13 @@ class Cluster:
 
     # -- every second
 
-    def _send_status(self) -> None:
-        message = encode_status(self.status())
-        for member in self._node.core.others:
-            self._links.send_query(member, message)
+    def _send_status(self, status: MemberStatus | None = None) -> None:
+        if others := self._node.core.others:
+            status = status or self.status()
+            status.probe = self.delays.probe({member: self._links.sent_bytes(member) for member in others})
+            message = encode_status(status)
+            for member in others:
+                self._links.send_query(member, message)
 
     def reconcile(self) -> None:
         """On the leader, proposes the next change that brings the Raft configuration in line with the documents."""
@@ -535,29 +543,52 @@ class Cluster:
             and not self._reported_leaderless
         ):
             self._reported_leaderless = True
-            log.warning("the cluster has no leader: this member and a majority cannot reach each other")
+            log.warning("the cluster has no leader: %s", leaderless_cause(self.view()))
 
-    def _check_disk(self) -> None:
-        free = self._free_bytes()
-        is_low = free < self._low_bytes
-        if is_low and not self._reported_disk:
-            log.warning("the disk of this server is nearly full: %d bytes are free", free)
-        self._reported_disk = is_low
+    def _check_links(self) -> None:
+        self._linked_ticks = {member: self._linked_ticks.get(member, 0) + 1 for member in self._linked()}
+        leader = self.leader_id
+        # After the leader's death, the link is down too, but the leader is not heard either.
+        is_unlinked = (
+            leader is not None and leader not in self._linked_ticks and self._member_statuses.of(leader, HEARD_S)
+        )
+        self._unlinked_ticks = self._unlinked_ticks + 1 if is_unlinked else 0
 
     def fitness_changed(self) -> None:
-        """Acts on a finding or a repair before the next tick."""
-        self._send_status()
-        self._check_fitness()
-
-    def _check_fitness(self) -> None:
+        """Reports this member's status, and acts on its health. Called every second, and on a finding or a repair."""
+        own = self.status()
+        self._send_status(own)
+        view, before = self.view(own), self.health
+        self.health = health = judge(self.member_id, view)
+        if (health.label, health.cause) != (before.label, before.cause):
+            if health.problem:
+                log.warning("this member's health is `%s`: %s", health.label, health.description)
+            elif before.problem:
+                log.info("this member is healthy again")
+        self.is_withdrawn = health.delays_clients and self._hears_sound_member(view)
         core = self._node.core
-        reason = "" if self.is_sole_voter else self.status().unfitness
-        defers = bool(reason) and any(
-            (one := self.status_of(voter)) and not one.unfitness for voter in self.conf.voters
-        )
+        defers = health.is_unfit and any(judge(voter, view).is_sound for voter in view.voters)
         core.campaign_delay_ticks = UNFIT_DELAY_TIMEOUTS * core.config.election_ticks if defers else 0
-        if reason and self._node.is_leader:
-            self.step_down(reason)
+        if core.is_leader and not self.is_sole_voter:
+            self._step_down_if_unfit(view)
+
+    def _hears_sound_member(self, view: ClusterView) -> bool:
+        """Unlike `status_of`, this needs no outgoing link, which may be the very problem."""
+        heard = {one: status for one in self._node.core.others if (status := self._member_statuses.of(one))}
+        view = replace(view, statuses={**view.statuses, **heard})
+        return any(judge(one, view).is_sound and not status.is_stopping for one, status in heard.items())
+
+    def _step_down_if_unfit(self, view: ClusterView) -> None:
+        health = self.health
+        if health.delays_clients:
+            sound = [voter for voter in view.voters if judge(voter, view).is_sound]
+            self.step_down(health.problem, sound, SLOW_DRAIN_TIMEOUT_S if health.label == SLOW else 0)
+        elif health.is_unfit:
+            self.step_down(health.problem)
+        elif self._progress.is_slow_leader and self._reactor.seconds() - self._stepped_down_s >= WINDOW_S:
+            own = view.statuses[self.member_id]
+            if faster := [one for one, status in view.statuses.items() if is_much_faster(status, own)]:
+                self.step_down("it is slow most of the time", faster, SLOW_DRAIN_TIMEOUT_S)
 
     def step_down(
         self, reason: str, candidates: Collection[int] | None = None, drain_s: float = WRITE_DRAIN_TIMEOUT_S
@@ -571,7 +602,7 @@ class Cluster:
             self._stepped_down_s = now
             log.info("transferring leadership to member %d: %s", successor, reason)
             self._leadership_transfer.transfer_to(successor, drain_s)
-        elif now - self._found_no_successor_s >= STEP_DOWN_INTERVAL_S:
+        elif now - self._found_no_successor_s >= NO_SUCCESSOR_LOG_INTERVAL_S:
             self._found_no_successor_s = now
             log.warning("this member should step down (%s), but no other member can be the leader", reason)
 
@@ -587,11 +618,11 @@ class Cluster:
         followers = self._follower_progress()
         if candidates is not None:
             followers = {member: progress for member, progress in followers.items() if member in candidates}
-        unfit, unready = [], []
+        unfit, unready, view = [], [], self.view()
         for member in followers:
-            status = self.status_of(member)
+            status = view.statuses.get(member)
             wanted = self._documents[member].wanted if member in self._documents else role_of(member, self.conf)
-            if status is None or status.unfitness or status.is_stopping or wanted != "voter":
+            if status is None or judge(member, view).is_unfit or status.is_stopping or wanted != "voter":
                 unfit.append(member)
             elif status.indexes_waiting:
                 unready.append(member)

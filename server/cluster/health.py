@@ -1,34 +1,179 @@
-"""Computes each member's health and lag for `rewinddb status` and `rethinkdb.members`.
+"""Judges a member's health by its progress and its links.
 
-Only current reports are shown, so an unreachable member has no metrics.
+`judge` is the only such judgement. The label in `rewinddb status`, the issue, the log line, the metrics, readiness,
+stepping down and the choice of a successor all follow from its result. It uses only the members' reports, so all
+members that have them agree.
 """
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
 
-from rewinddb.consensus.messages import ConfState
-from rewinddb.consensus.tracker import Flow, Progress
-from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, UNREACHABLE
+from rewinddb.consensus.tracker import Progress
+from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, SLOW, STALLED, UNREACHABLE, WITHOUT_QUORUM
 from rewinddb.server.cluster.member_status import MemberStatus
-from rewinddb.server.cluster.members import Member, role_of
+from rewinddb.server.cluster.progress import MOST_S, SLOW_SYNC_S, WINDOW_S, Cause
+
+STALL_MS: Final = 4500  # the wait is sampled once per second, so this is reached after five to six seconds
+WORKING_STALL_MS: Final = 30_000  # a bulk load makes writes wait for compactions, which is no fault
+SLOW_LINK_MS: Final = 1000  # round trip
+UNLINKED_S: Final = 3  # a member that starts hears the leader a moment before it has connected
+MIN_ADVANTAGE: Final = 3  # a slow member yields only to one that is slow this many times less often
+
+_REMEDIES: Final = {
+    Cause.DISK: "Check its disk, and move the server to a sound one.",
+    Cause.ENGINE: "Check the disk that holds its rows.",
+    Cause.CPU: "Check its CPU quota, other load on its machine, and swapping.",
+    Cause.LINK: "Check the network and the firewall between the members.",
+    Cause.QUORUM: "Repair or restart these members.",
+}
 
 
-def member_health(
-    member: Member, conf: ConfState, status: MemberStatus | None, progress: Progress | None, is_linked: bool
-) -> str:
-    """Returns a short health label. `progress` is the leader's replication state for the member."""
+class Health(NamedTuple):
+    """A member's health.
+
+    Attributes:
+        problem: What is wrong, as a clause such as "its storage is damaged"; "" for nothing.
+        cause: Set if the member holds up writes or clients. It then has the issue `member_stalled`.
+        is_sound: It has no problem, and shows no sign of one. Only such a member takes over from another: if all disks
+            slow down together, the first member to notice must not hand over to the second.
+    """
+
+    label: str
+    problem: str = ""
+    cause: Cause | None = None
+    is_sound: bool = False
+
+    @property
+    def is_unfit(self) -> bool:
+        """Whether the member should not lead. A missing quorum is not the leader's fault."""
+        return bool(self.problem) and self.cause is not Cause.QUORUM
+
+    @property
+    def delays_clients(self) -> bool:
+        """Whether clients are better off on another member."""
+        return self.is_unfit and self.cause is not None
+
+    @property
+    def description(self) -> str:
+        """The problem and its remedy, as sentences."""
+        return f"{self.problem[:1].upper()}{self.problem[1:]}. {_REMEDIES[self.cause] if self.cause else ''}".rstrip()
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterView:
+    """What one member knows of the cluster.
+
+    Attributes:
+        statuses: The recent reports, including its own.
+        starting: The members that were just connected, and have not reported yet.
+        receiving: The members to which it is sending a snapshot.
+    """
+
+    leader_id: int | None
+    voters: Collection[int]
+    learners: Collection[int]
+    names: Mapping[int, str]
+    statuses: Mapping[int, MemberStatus]
+    starting: Collection[int] = ()
+    receiving: Collection[int] = ()
+
+    def name(self, member: int) -> str:
+        return self.names.get(member, f"member {member}")
+
+
+def judge(member: int, view: ClusterView) -> Health:
+    """Returns a member's health. The first condition that applies gives the label."""
+    status = view.statuses.get(member)
     if status is None:
-        return "starting" if is_linked else UNREACHABLE
+        return Health("starting" if member in view.starting else UNREACHABLE, "it is unreachable")
     if status.is_damaged:
-        return DAMAGED
-    if not role_of(member.member_id, conf):
-        return "joining"
-    if progress is not None and progress.flow is Flow.SNAPSHOT:
-        return "taking a snapshot"
+        return Health(DAMAGED, "its storage is damaged")
+    if member not in view.voters and member not in view.learners:
+        return Health("joining")
+    if member in view.receiving:
+        return Health("taking a snapshot")
+    # A full disk also stops the log, but has its own issue, and its member still serves reads.
+    if not status.is_disk_full and (delayed := _delay(member, status, view)) is not None:
+        return delayed
     if status.is_disk_low:
-        return DISK_LOW
-    return "building indexes" if status.indexes_waiting else "ok"
+        return Health(DISK_LOW, "its disk is nearly full")
+    progress = status.progress
+    is_waiting = progress.wait_ms > 0 and progress.waits_for != Cause.QUORUM
+    is_sound = not is_waiting and not status.unlinked_s and progress.lost_seconds * MIN_ADVANTAGE < MOST_S
+    return Health("building indexes" if status.indexes_waiting else "ok", is_sound=is_sound)
+
+
+def _delay(member: int, status: MemberStatus, view: ClusterView) -> Health | None:
+    progress, waited = status.progress, f"for {status.progress.wait_ms / 1000:.0f} seconds"
+    is_stalled = progress.wait_ms >= (WORKING_STALL_MS if progress.is_engine_working else STALL_MS)
+    if status.unlinked_s >= UNLINKED_S:
+        return Health(UNREACHABLE, "it hears the leader, but cannot connect to it", Cause.LINK)
+    if is_stalled and progress.waits_for == Cause.DISK:
+        return Health(STALLED, f"its disk has not completed a sync of the log {waited}", Cause.DISK)
+    if is_stalled and progress.waits_for == Cause.ENGINE:
+        return Health(STALLED, f"its storage engine has accepted no write {waited}", Cause.ENGINE)
+    often = f"in {progress.lost_seconds} of the last {WINDOW_S} seconds"
+    if progress.lost_seconds >= MOST_S and progress.lost_to == Cause.DISK:
+        return Health(SLOW, f"its disk was slow {often}, with syncs of up to {status.sync_ms / 1000:.1f} s", Cause.DISK)
+    if progress.lost_seconds >= MOST_S and progress.lost_to == Cause.CPU:
+        problem = f"it was starved of CPU time {often}, with stalls of up to {status.stall_ms / 1000:.1f} s"
+        return Health(SLOW, problem, Cause.CPU)
+    if slow := _blamed_links(member, view):
+        longest_s = max(status.round_trips[one].shortest_ms for one in slow) / 1000
+        problem = f"its link to {' and '.join(map(view.name, slow))} is slow, with round trips of {longest_s:.1f} s"
+        return Health(SLOW, problem, Cause.LINK)
+    if is_stalled and progress.waits_for == Cause.QUORUM and member == view.leader_id:
+        others = ((one, judge(one, view).problem) for one in sorted(view.voters) if one != member)
+        causes = "; ".join(f"{view.name(one)}: {problem}" for one, problem in others if problem)
+        problem = f"its writes have waited {waited} for a quorum ({causes or 'the followers do not acknowledge them'})"
+        return Health(WITHOUT_QUORUM, problem, Cause.QUORUM)
+    return None
+
+
+def _blamed_links(member: int, view: ClusterView) -> list[int]:
+    """The other ends of a member's slow links, if it is the one to avoid.
+
+    A (leader) ─slow─ B        A and C form a quorum, so B is avoided.
+    A (leader) ─slow─ B, C     A is in no fast quorum, so A is avoided, and not its followers.
+    """
+    slow = _slow_links(member, view)
+    if not _has_fast_quorum(slow, view):
+        return slow
+    if view.leader_id is None or view.leader_id not in slow:
+        return []
+    # If all the leader's links slow down, a follower may be the first to have enough samples.
+    return slow if _has_fast_quorum(_slow_links(view.leader_id, view, is_latest=True), view) else []
+
+
+def _slow_links(member: int, view: ClusterView, is_latest: bool = False) -> list[int]:
+    """A member that is stalled answers late on any link, so the stalls of both ends are subtracted."""
+    statuses = view.statuses
+    return [
+        one
+        for one, (shortest_ms, latest_ms) in sorted(statuses[member].round_trips.items())
+        if one in statuses
+        and (latest_ms if is_latest else shortest_ms - statuses[member].stall_ms - statuses[one].stall_ms)
+        >= SLOW_LINK_MS
+    ]
+
+
+def _has_fast_quorum(slow: Collection[int], view: ClusterView) -> bool:
+    return 2 * sum(voter not in slow for voter in view.voters) > len(view.voters)
+
+
+def leaderless_cause(view: ClusterView) -> str:
+    """Why no election has ended, as a clause."""
+    problems = {voter: problem for voter in sorted(view.voters) if (problem := judge(voter, view).problem)}
+    for voter, status in view.statuses.items():
+        if voter in view.voters and status.sync_ms >= 1000 * SLOW_SYNC_S:  # a vote counts once it is synced
+            problems.setdefault(voter, f"its disk takes up to {status.sync_ms / 1000:.1f} s for a sync")
+    causes = "; ".join(f"{view.name(voter)}: {problem}" for voter, problem in problems.items())
+    if 2 * sum(voter in view.statuses for voter in view.voters) <= len(view.voters):
+        return f"a majority of the voters is needed ({causes})"
+    return f"an election is in progress ({causes})" if causes else "an election is in progress"
 
 
 def member_metrics(
@@ -52,6 +197,8 @@ def member_metrics(
         row["free_disk_bytes"] = status.free_bytes
         row["leader_heard_ms_ago"] = status.silent_ms
         row["indexes_in_construction"] = status.indexes_waiting
+        row["longest_sync_ms"] = status.sync_ms
+        row["wait_ms"], row["waits_for"] = status.progress.wait_ms, status.progress.waits_for or None
         row["connected_to"] = status.connected
     if progress is not None:
         row["acknowledged"] = progress.match

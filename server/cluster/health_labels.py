@@ -5,3 +5,7 @@ from typing import Final
 UNREACHABLE: Final = "unreachable"
 DISK_LOW: Final = "disk nearly full"
 DAMAGED: Final = "damaged"
+STALLED: Final = "stalled"
+SLOW: Final = "slow"
+WITHOUT_QUORUM: Final = "waiting for a quorum"
+PROBLEMS: Final = (UNREACHABLE, DISK_LOW, DAMAGED, STALLED, SLOW, WITHOUT_QUORUM)

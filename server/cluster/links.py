@@ -56,6 +56,11 @@ class ClusterLinks(PeerLinks):
         link = self._links.get(member)
         return link is not None and link.connection is not None
 
+    def sent_bytes(self, member: int) -> int:
+        """How much the outgoing connection to a member has carried so far."""
+        link = self._links.get(member)
+        return 0 if link is None or link.connection is None else link.connection.sent_bytes
+
     def offer_query(self, member: int, payload: bytes) -> bool:
         """Sends a request, unless the link is congested or the member could not answer."""
         link = self._links.get(member)

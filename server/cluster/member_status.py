@@ -12,8 +12,11 @@ from typing import Final
 import msgspec
 
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.log_clock import nearest_offset
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
+from rewinddb.server.cluster.link_delays import LinkDelays, Probe, RoundTrips
+from rewinddb.server.cluster.progress import Progress
 
 STATUS_TTL_S: Final = 5.0
 
@@ -45,15 +48,19 @@ class MemberStatus(msgspec.Struct, array_like=True):
     """The seconds of the last minute with a long stall or fsync. None from a version that does not count them."""
     is_disk_full: bool = False
     """It would refuse writes as the leader. As a follower it uses its reserve for them."""
+    progress: Progress = Progress()
+    round_trips: dict[int, RoundTrips] = {}
+    """To each other member."""
+    unlinked_s: int = 0
+    """For how long it has heard the leader without a connection on which to answer."""
+    recent_elections: int = 0
+    """See `elections`."""
+    probe: Probe | None = None
+    """Set only in a message."""
 
     @property
     def is_damaged(self) -> bool:
         return self.storage is not None and self.storage.is_damaged
-
-    @property
-    def unfitness(self) -> str:
-        """Why the member should not lead, or "". This governs stepping down, campaigning and choosing a successor."""
-        return "its storage is damaged" if self.is_damaged else "its disk is nearly full" if self.is_disk_low else ""
 
 
 _encoder: Final = msgspec.msgpack.Encoder()
@@ -67,8 +74,9 @@ def encode_status(status: MemberStatus) -> bytes:
 class MemberStatuses:
     """The latest status of each other member."""
 
-    def __init__(self, seconds: MonotonicClock, now_ms: Callable[[], int]) -> None:
+    def __init__(self, member_id: int, seconds: MonotonicClock, now_ms: Callable[[], int]) -> None:
         """`seconds` is a monotonic clock, `now_ms` the wall clock."""
+        self.delays = LinkDelays(member_id, seconds)
         self._seconds = seconds
         self._now_ms = now_ms
         self._received: dict[int, tuple[float, MemberStatus]] = {}
@@ -78,7 +86,11 @@ class MemberStatuses:
         """Records a Control.STATUS message. Raises msgspec.DecodeError."""
         status = _decoder.decode(message[KIND_BYTES:])
         self._received[member] = (self._seconds(), status)
-        self._ahead_ms[member] = status.clock_ms - self._now_ms()
+        if status.probe is not None:
+            self.delays.on_probe(member, status.probe)
+        self._ahead_ms[member] = round(
+            nearest_offset(status.clock_ms - self._now_ms(), 1000 * self.delays.last_s(member))
+        )
         return status
 
     def ahead_ms(self, member: int) -> int:

@@ -96,6 +96,9 @@ class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
     log: dict[str, int] | None = None
     lag_entries: int | None = None
     longest_stall_ms: float | UnsetType = UNSET
+    longest_sync_ms: float | UnsetType = UNSET
+    wait_ms: int | UnsetType = UNSET
+    waits_for: str | UnsetType | None = UNSET
     free_disk_bytes: int | UnsetType = UNSET
     leader_heard_ms_ago: int | UnsetType = UNSET
     indexes_in_construction: int | UnsetType = UNSET

@@ -53,18 +53,20 @@ from rewinddb.server.cluster.members import LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
 from rewinddb.server.cluster.network import LoopNetwork
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
+from rewinddb.server.cluster.progress import ProgressMonitor
 from rewinddb.server.cluster.remote_tables import RemoteTables
-from rewinddb.server.cluster.slow_leader import SlowLeaderDetector
 from rewinddb.server.cluster.snapshot_files import FORMAT, suggests_damage
 from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
+from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.system_tables import ServerInfo, SystemTable
 from rewinddb.storage.damage import SUSPICIONS, named_file
 from rewinddb.storage.engine import Engine
+from rewinddb.storage.engine_activity import engine_activity
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -249,6 +251,7 @@ class ClusterService:
         self._linked_node = LinkedNode(
             node, self._machine, self.links, forwarder, lambda: query_count() + self._received_count, probe.totals
         )
+        stalls = LoopLag(self._timers)
         self.cluster = Cluster(
             self._local_member(server_info().name),
             node=node,
@@ -267,8 +270,8 @@ class ClusterService:
             propose=propose,
             on_removed=self._on_fatal,
             election_timeout_s=self._settings.cluster.election_timeout_ms / 1000,
-            longest_sync_ms=lambda: self._slow_leader.longest_sync_ms(),
-            slow_seconds=lambda: self._slow_leader.slow_seconds(),
+            stalls=stalls,
+            progress=ProgressMonitor(node, self._store, stalls.newest_ms, self._engine_activity, self._reactor.seconds),
         )
         self.remote_tables = RemoteTables(self.cluster, forwarder, server_info, self._machine.catalog)
         self.cluster.add_handler(Control.WATCH, feeds.on_watch)
@@ -277,7 +280,10 @@ class ClusterService:
         self._renamer = MemberRenamer(
             self.cluster, self._directory, self._settings.server.name and server_name(self._settings)
         )
-        self._slow_leader = SlowLeaderDetector(self.cluster, self._store.sync_times.longest_s)
+
+    def _engine_activity(self) -> object:
+        engine = self._machine.engine
+        return engine_activity(engine) if isinstance(engine, RocksEngine) else None
 
     def _local_member(self, name: str) -> LocalMember:
         identity = self._directory.identity
@@ -425,7 +431,6 @@ class ClusterService:
         self._forwarder.tick()
         for check in self._peer_checks:
             check.tick()
-        self._slow_leader.tick()
         self._renamer.tick()  # after the checks, since it fails on a full disk
         self._record_residence()
 

@@ -54,6 +54,10 @@ class SharedStatus:
             if subject in values and now_s - received_s <= STATUS_TTL_S
         }
 
+    def max_delay_s(self, member: int) -> float:
+        """Returns how long a member's last report may have been on its way."""
+        return self._links.delays.last_s(member)
+
     def _on_message(self, member: int, message: bytes) -> None:
         values = msgspec.msgpack.decode(message[KIND_BYTES:], type=dict[str, Any])
         self._received[member] = (self._seconds(), values)

@@ -42,6 +42,7 @@ MIN_SEGMENT_BYTES: Final = 1 << 20
 MIN_FLUSH_BYTES: Final = 4 << 20
 COMPACTED_BYTES_PER_S: Final = 1 << 30  # more than compactions can write
 MIN_WATCH_S: Final = 0.01
+MIN_INODES: Final = 16  # a failed flush or checkpoint deletes its files again
 DISK_NAME: Final = "The disk of this server"
 RESUME_TICKS: Final = 10  # seconds that writes wait for the storage engine, which looks for free space every 5
 MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
@@ -51,6 +52,12 @@ def disk_usage(directory: Path) -> tuple[int, int]:
     """Returns (free bytes, total bytes) of the disk that holds `directory`. Raises OSError."""
     disk = os.statvfs(directory)
     return disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+
+
+def lacks_inodes(directory: Path) -> bool:
+    """Whether no more files can be created there, however many bytes are free. Raises OSError."""
+    disk = os.statvfs(directory)
+    return disk.f_files > 0 and disk.f_favail < MIN_INODES  # btrfs, which has no limit, reports no inodes at all
 
 
 def reserved_bytes(disk_bytes: int) -> int:
@@ -314,6 +321,7 @@ class DiskSpaceMonitor:
     def _check_engine(self, reserved: int) -> None:
         """Stops the server if the storage engine stays stalled despite free space. A restart fixes that."""
         is_stalled = self.machine.is_waiting and self.free_bytes >= reserved * RESUME_FACTOR
+        is_stalled = is_stalled and not lacks_inodes(self._path)
         self._stalled_ticks = self._stalled_ticks + 1 if is_stalled else 0
         if self._stalled_ticks == MAX_STALL_TICKS:
             self._on_fatal(
@@ -332,7 +340,13 @@ class DiskSpaceMonitor:
 
     def _handle_shortage(self, shortage: Shortage, was_short: bool) -> None:
         state = f"{self._disk_name} is full ({format_size(self.free_bytes)} are free)"
-        self._shortage = f"{_describe_shortage(state, shortage)} The data directory is {self._path}."
+        text = _describe_shortage(state, shortage)
+        if lacks_inodes(self._path):
+            text = (
+                f"{self._disk_name} has no free inodes, although {format_size(self.free_bytes)} are free: "
+                f"{shortage.value}. Delete files on it that do not belong to the server; `df -i` shows the inodes."
+            )
+        self._shortage = f"{text} The data directory is {self._path}."
         self._admission.set_shortage(self._shortage, shortage)
         if not was_short:
             log.error("%s", self._shortage)
@@ -345,7 +359,7 @@ class DiskSpaceMonitor:
     def _is_engine_resuming(self) -> bool:
         """Whether the waiting writes have only met the error of an earlier flush, and the space is back."""
         has_space = not self._store.is_out_of_space and self.free_bytes >= margin_bytes(self._disk_bytes)
-        return has_space and self._stalled_ticks < RESUME_TICKS
+        return has_space and self._stalled_ticks < RESUME_TICKS and not lacks_inodes(self._path)
 
     def _log_bytes(self) -> int:
         return sum(segment.end for segment in self._store.segments)

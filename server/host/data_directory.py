@@ -274,7 +274,7 @@ class DataDirectory:
         return self._read_file(_PEERS)
 
     def store_alert_state(self, text: str) -> None:
-        """Stores the alerts that this server sent while the cluster had no leader."""
+        """Stores the alerts that this server has sent, and could not record in the log."""
         self.replace_file(_ALERTS, text)
 
     @property

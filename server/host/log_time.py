@@ -24,7 +24,7 @@ from rewinddb.model.effect import Effect, time_of
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.issue import Issue
-from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump
+from rewinddb.model.log_clock import MS, SECOND, TOLERANCE, LogClock, UnconfirmedJump, nearest_offset
 from rewinddb.operating_system.os_calls import boot_id, boot_ns, write_atomically
 from rewinddb.server.host.background_task import BackgroundTask
 
@@ -43,6 +43,7 @@ class Statuses(Protocol):
 
     def publish(self, subject: str, values: Callable[[], Any]) -> None: ...
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]: ...
+    def max_delay_s(self, member: int) -> float: ...
 
 
 class _ClockSetting(msgspec.Struct):
@@ -181,22 +182,25 @@ class LogTime:
     def tick(self) -> None:
         """Follows the leader's clock or checks the system clocks. Call every second."""
         clocks = self._statuses.all_of(CLOCKS)
-        leader = clocks.get(self._node.leader_id or 0)
-        if not self._node.is_leader and leader is not None:
-            age_s, (log_ms, _) = leader
-            self._follow(log_ms, age_s)
+        leader = self._node.leader_id or 0
+        if not self._node.is_leader and leader in clocks:
+            age_s, (log_ms, _) = clocks[leader]
+            self._follow(log_ms, self._time_of(leader, log_ms, age_s))
         else:
-            self._check_system_clocks(
-                [system_ms * MS + round(age_s * 1e9) for age_s, (_, system_ms) in clocks.values()]
-            )
+            self._check_system_clocks([self._time_of(one, ms, age_s) for one, (age_s, (_, ms)) in clocks.items()])
         self._report()
         self._publish(self.clock.offset)
         self._persist()
         self._record_next_step()
 
-    def _follow(self, log_ms: int, age_s: float) -> None:
+    def _time_of(self, member: int, reported_ms: int, age_s: float) -> int:
+        """The present time on a member's clock. The delay of a slow link does not count as a difference."""
+        now = self._uptime() + self.clock.offset
+        apart = reported_ms * MS + round(age_s * 1e9) - now
+        return now + round(nearest_offset(apart, self._statuses.max_delay_s(member) * 1e9))
+
+    def _follow(self, log_ms: int, leader: int) -> None:
         """Adopts the leader's time. A step back needs two reports, since one may have waited in a socket."""
-        leader = log_ms * MS + round(age_s * 1e9)
         if self._uptime() + self.clock.offset - leader > TOLERANCE and self._late_report_ms in (None, log_ms):
             self._late_report_ms = log_ms
             return

@@ -84,17 +84,15 @@ def log_write_issues(system: SystemTables, write_errors: Callable[[], Mapping[st
     return find
 
 
-def cluster_issues(system: SystemTables) -> FindIssues:
-    """Finds the issue of a cluster without a leader."""
+def cluster_issues(system: SystemTables, cause: Callable[[], str]) -> FindIssues:
+    """Finds the issue of a cluster without a leader. `cause` returns why no election has ended."""
 
     def find(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
         servers = system.all_servers(catalog)
         if has_leader(servers):
             return
         missing = [server for server in servers if not server.is_reachable]
-        text = "The cluster has no leader: writes fail, and reads may be outdated."
-        if missing:
-            text += f" A majority of its voters is needed. Unreachable: {', '.join(server.name for server in missing)}."
+        text = f"The cluster has no leader, so writes fail and reads may be outdated: {cause()}."
         yield Issue.critical(
             LEADERLESS, "", text, {"not_reached": [server.identifier(identifier_format) for server in missing]}
         )

@@ -9,10 +9,11 @@ import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 
 from prometheus_client import CollectorRegistry, ProcessCollector
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
 from rewinddb.model.catalog import Catalog
@@ -25,9 +26,11 @@ from rewinddb.server import VERSION
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.health_labels import UNREACHABLE
 from rewinddb.server.cluster.members import role_of
+from rewinddb.server.cluster.progress import Cause
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.live.registry import LiveQueries
 from rewinddb.server.system_tables.table import system_table_uuid
+from rewinddb.wal.sync_timer import BUCKETS_S
 
 
 def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpContent:
@@ -66,6 +69,10 @@ class ServerCollector(Collector):
         yield _gauge("log_first_index", "Index of the oldest retained log entry.", store.first_index())
         yield _gauge("log_queued_bytes", "Bytes waiting to be written to the log.", store.queued_bytes)
         yield _gauge("log_segments", "Number of log segment files.", len(store.segments))
+        syncs = store.sync_times
+        buckets = list(zip([*map(str, BUCKETS_S), "+Inf"], accumulate(syncs.counts), strict=True))
+        text = "Durations of the log's completed syncs."
+        yield HistogramMetricFamily("rewinddb_log_sync_duration_seconds", text, buckets, syncs.total_s)
         yield _gauge("is_leader", "Whether this server is the leader.", int(node.is_leader))
         yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.indexes_waiting))
         atomic = self._context.replica.transactions.counters
@@ -147,8 +154,19 @@ class HealthCollector(Collector):
     def _cluster_metrics(self) -> Iterator[Metric]:
         cluster = self._cluster
         yield _gauge("has_leader", "Whether the cluster has a leader; writes need one.", cluster.leader_id is not None)
-        silent_s = cluster.status().silent_ms / 1000
-        yield _gauge("leader_silence_seconds", "Time since the last message from a leader.", silent_s)
+        status = cluster.status()
+        yield _gauge("leader_silence_seconds", "Time since the last message from a leader.", status.silent_ms / 1000)
+        text = "How long the oldest unapplied log entry has waited without progress."
+        yield _gauge("log_wait_seconds", text, status.progress.wait_ms / 1000)
+        text = "Whether this server is stalled or slow for that cause."
+        stalled = GaugeMetricFamily("rewinddb_stalled", text, labels=["cause"])
+        for cause in Cause:
+            stalled.add_metric([cause.value], cause is cluster.health.cause)
+        text = "New leaders that this server has seen, after a failover or a transfer."
+        elections = CounterMetricFamily("rewinddb_elections", text, labels=["kind"])
+        elections.add_metric(["failover"], cluster.elections.failovers)
+        elections.add_metric(["transfer"], cluster.elections.transfers)
+        yield from (stalled, elections)
         up = GaugeMetricFamily(
             "rewinddb_member_up", "Whether a member is reachable from this server.", labels=["member"]
         )

@@ -15,11 +15,13 @@ from rewinddb.operating_system.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.health import leaderless_cause
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
 from rewinddb.server.monitoring.audit_notes import AuditNotes
 from rewinddb.server.monitoring.calling_query import calling_query
 from rewinddb.server.monitoring.connections import ConnectionSource, connections_table
+from rewinddb.server.monitoring.health_issues import election_issues
 from rewinddb.server.monitoring.issues import cluster_issues, log_write_issues, table_availability_issues
 from rewinddb.server.monitoring.jobs_table import JobsTable, QuerySource
 from rewinddb.server.monitoring.member_rpc import CallMembers, MemberRpc, no_members
@@ -75,7 +77,8 @@ def add_monitoring(
     caller = partial(calling_query, context.clients)
     jobs = JobsTable(system, queries, sizes, monotonic_seconds, caller)
     issues.add(log_write_issues(system, lambda: _write_errors(cluster, shared_status, recent_log)))
-    issues.add(cluster_issues(system))
+    issues.add(cluster_issues(system, lambda: leaderless_cause(cluster.view())))
+    issues.add(lambda catalog, identifier_format: election_issues(cluster))
     issues.add(table_availability_issues(system))
     issues.add(lambda catalog, identifier_format: _issues_of_servers(cluster, shared_status, local_issues))
     shared_status.publish(LOCAL_ISSUES, lambda: msgspec.to_builtins(list(local_issues())))

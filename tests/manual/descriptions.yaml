@@ -96,8 +96,10 @@ issues:
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
+  frequent_elections: "The cluster has [lost its leader](troubleshooting.md#a-member-is-slow-or-stalled) five times in five minutes"
   log_write_error: "A server cannot write its [server log](monitoring.md#when-the-log-stalls), or drops lines because nothing reads it"
   member_not_in_peers: "A member is [missing from `--peers`](deployment.md#from-five-servers-to-three)"
+  member_stalled: "A member's disk, storage engine, CPU or link [holds up its log](troubleshooting.md#a-member-is-slow-or-stalled), or the leader lacks a quorum"
   storage_damaged: "A server's [rows are damaged](storage-damage.md), or differ from those of other members"
   older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"

@@ -121,6 +121,9 @@ class Member:
         """There is one subject."""
         self.values = values
 
+    def max_delay_s(self, member: int) -> float:
+        return 0.0
+
     def all_of(self, subject: str) -> Mapping[int, tuple[float, Any]]:
         """The current status of all other running members."""
         others = [member for member in self.cluster.members if member is not self and not member.is_paused]

@@ -312,6 +312,9 @@ class SimServer:
         """The status sent to the other members."""
         self._values = values
 
+    def max_delay_s(self, member: int) -> float:
+        return 0.0
+
     def all_of(self, subject: str) -> dict[int, tuple[float, Any]]:
         """The other members' current status."""
         return {server.id: (0.0, server._values()) for server in self.others() if server.clock.missed is None}

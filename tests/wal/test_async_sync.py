@@ -13,7 +13,7 @@ import pytest
 
 from rewinddb.model.errors import RewindError, SyncFailed
 from rewinddb.wal import disk_full
-from rewinddb.wal.async_sync import AioSyncer, SyncTimer, open_aio_syncer
+from rewinddb.wal.async_sync import AioSyncer, open_aio_syncer
 from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import Kind, Record
 from rewinddb.wal.writer import SHORT_BYTES, LogWriter
@@ -600,20 +600,3 @@ def test_error_while_resuming_held_items_fails_log():
     log.kernel.calls.get(timeout=60)()
     assert "division by zero" in str(failures[0])
     log.writer.close()
-
-
-def test_longest_sync_includes_one_in_flight():
-    now = [100.0]
-    times = SyncTimer(lambda: now[0])
-    assert times.longest_s() == 0.0
-    took = iter([0.5, 2.0, 1.0])
-    for _ in range(3):
-        times.time_blocking(lambda handle: now.__setitem__(0, now[0] + next(took)), 1)
-    assert (times.longest_s(), times.longest_s()) == (2.0, 0.0)
-    answers = []
-    ended = times.time_async(answers.append)
-    now[0] += 3.0
-    assert times.longest_s() == 3.0
-    now[0] += 1.0
-    ended(None)
-    assert (answers, times.longest_s(), times.longest_s()) == ([None], 4.0, 0.0)

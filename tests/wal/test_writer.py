@@ -11,10 +11,10 @@ import pytest
 from rewinddb.model.errors import Corrupt, DiskFull, SyncFailed
 from rewinddb.wal import disk_full
 from rewinddb.wal import writer as writer_module
-from rewinddb.wal.async_sync import SyncTimer
 from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import HEADER_BYTES, Kind, Record, decode
 from rewinddb.wal.segment import decode_header, is_spare
+from rewinddb.wal.sync_timer import SyncTimer
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import GROW_BYTES, LogWriter
 from tests.wal.log_session import SEGMENT_BYTES, LogSession

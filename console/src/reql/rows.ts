@@ -534,6 +534,9 @@ export interface MemberRow {
   log: Record<string, number> | null;
   lag_entries: number | null;
   longest_stall_ms?: number;
+  longest_sync_ms?: number;
+  wait_ms?: number;
+  waits_for?: string | null;
   free_disk_bytes?: number;
   leader_heard_ms_ago?: number;
   indexes_in_construction?: number;

@@ -8,6 +8,7 @@
                     a trimmed log
     clean_stop      stops all servers under load at the end, and compares a restore with the acknowledged writes
     runner          starts all of these, and checks the cluster once it is at rest
+    degradation     a run of its own: slow and hanging disks and links, and what is reported of them
     history         what has run, what is still waiting, and the violations
     servers, schema the cluster, and its tables
 

@@ -14,6 +14,7 @@ from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from integration.consensus.chaos import degradation
 from integration.consensus.chaos.faults import KINDS
 from integration.consensus.chaos.runner import PATIENCE_S, report, run_seed
 from integration.kit.forking.servers import ForkedServers
@@ -27,6 +28,12 @@ def parse_arguments():
     parser.add_argument("--jobs", type=int, default=1, help="how many to run at once; each uses half a core")
     parser.add_argument("--rounds", type=int, default=1, help="how often a seed injects each kind of fault")
     parser.add_argument("--faults", nargs="+", choices=KINDS, default=KINDS, help="the kinds of fault; default: all")
+    parser.add_argument(
+        "--degraded",
+        nargs="*",
+        choices=degradation.KINDS,
+        help="instead of those faults, inject three slow or partial failures of these kinds; default: all",
+    )
     parser.add_argument(
         "--only",
         choices=("client", "logins", "feeds", "cursors", "noreply"),
@@ -52,16 +59,11 @@ def run(arguments, seed):
     """Returns whether a seed passes. The data and logs of one that fails are kept."""
     folder, start_s = Path(tempfile.mkdtemp(prefix=f"rewinddb-chaos-{seed}-")), time.monotonic()
     command = [arguments.program] if arguments.program else COMMAND
-    history = run_seed(
-        seed,
-        folder,
-        command,
-        arguments.rounds,
-        arguments.faults,
-        arguments.patience,
-        arguments.keep_going,
-        arguments.only,
-    )
+    if arguments.degraded is not None:
+        history = degradation.run_seed(seed, folder, arguments.degraded or degradation.KINDS)
+    else:
+        options = arguments.rounds, arguments.faults, arguments.patience, arguments.keep_going, arguments.only
+        history = run_seed(seed, folder, command, *options)
     lines = [f"{report(history)}\nThe servers' data and logs are in {folder}"] if history.violations else []
     if not history.violations:
         shutil.rmtree(folder)

@@ -18,8 +18,10 @@ from rewinddb.consensus.messages import NO_MEMBER
 from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
+from rewinddb.server.cluster.progress import Progress
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.host.data_directory import DataDirectory
+from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.monitoring.issues import IssueRegistry
 from rewinddb.storage.machine import Machine
 from tests.backup.service.fake_server import STEP_S, THREAD_WAIT_S, DiskLog, FakeServer
@@ -79,6 +81,9 @@ class FakeLinks:
     def is_linked(self, member: int) -> bool:
         return not self._members.is_cut
 
+    def sent_bytes(self, member: int) -> int:
+        return 0
+
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
         return None
 
@@ -100,6 +105,9 @@ class FakeMember(FakeServer):
         super().__init__(path, monkeypatch, folder, lambda machine, store: SharedLog(machine, store, self.raft.core))
         self._uuids += 1_000_000 * (member.member_id - 1)  # so that two leaders never give tables the same UUID
         me = LocalMember(member.cluster_id, member.member_id, member.server_id, member.name, member.address, "1.0", {})
+        self.progress = SimpleNamespace(  # entries are applied at once, so a test has to set what it needs
+            progress=Progress(), longest_sync_ms=0.0, slow_seconds=0, is_slow_leader=False, tick=lambda: None
+        )
         self.cluster = Cluster(
             me,
             node=self.log,  # type: ignore[arg-type]
@@ -117,6 +125,8 @@ class FakeMember(FakeServer):
             storage_status=lambda: None,
             propose=self.propose,
             on_removed=lambda error: None,
+            stalls=LoopLag(self.clock),
+            progress=self.progress,
         )
         self.shared_status = SharedStatus(self.cluster, self.clock.seconds)
         self.service.connect(self.cluster, self.shared_status)
@@ -135,7 +145,7 @@ class FakeMember(FakeServer):
             replica=self.data,
             propose=self._propose_late,
         )
-        self.send_alerts = start_alerting(context, self.service.is_recoverable, self.clock.seconds)  # type: ignore[arg-type]
+        self.send_alerts = start_alerting(context, self.service.is_recoverable, self.clock.seconds, has_watchdog=False)
 
     def turn(self, wait_s: float = THREAD_WAIT_S, step_s: float = STEP_S) -> None:
         self._members.turn(wait_s, step_s)

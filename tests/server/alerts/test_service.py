@@ -5,17 +5,18 @@ import socket
 import pytest
 from msgspec.structs import replace
 from rethinkdb import r
-from twisted.internet.defer import fail, succeed
+from twisted.internet.defer import Deferred, fail, succeed
 
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed, send
 from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.service import AlertService, Duty
 from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.alerts.targets_table import parse_target
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
+from tests.server.alerts.alone import local_store
 from tests.server.alerts.receivers import Web
 
 TARGETS = SYSTEM.table("alert_targets")
@@ -161,6 +162,29 @@ def test_failed_log_write_causes_no_duplicate(members, web, monkeypatch):
 
 
 @pytest.mark.slow
+def test_leader_that_cannot_commit_sends_alerts_and_resolves_them_as_a_follower(members, web, monkeypatch):
+    problems = [Issue.critical("member_stalled", "", "Its disk hangs.", {})]
+    for world in members.worlds.values():
+        world.issues.add(lambda catalog, identifier_format: problems)
+    monkeypatch.setattr(members.leader.documents, "change", lambda make_effects: Deferred())
+    wait_for(members, web, ("member_stalled", "firing"))
+    problems.clear()
+    members.let_lead("beta")
+    wait_for(members, web, ("member_stalled", "firing"), ("member_stalled", "resolved"))
+    assert {document["server"] for document in web.documents} == {"alpha"}
+
+
+@pytest.mark.slow
+def test_changing_leaders_do_not_postpone_an_alert(members, web):
+    for world in members.worlds.values():
+        world.issues.add(lambda catalog, identifier_format: [Issue.warning("frequent_elections", "", "Again.", {})])
+    for name in ["beta", "alpha"] * 5:
+        members.let_lead(name)
+        members.leader.pass_time(10)
+    wait_for(members, web, ("frequent_elections", "firing"))
+
+
+@pytest.mark.slow
 def test_recreated_target_gets_the_open_alerts(members, web):
     members.leader.add_vault()
     wait_for(members, web, ("backup_too_old", "firing"))
@@ -181,9 +205,10 @@ class OneServer:
         self.start("c1")
 
     def start(self, cluster_id):
-        store = LocalAlertStore(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
+        self.store = store = local_store(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
         self.alerts = AlertService(
             store,
+            duty=lambda: Duty(is_leader=True),
             issues=lambda: self.issues,
             targets=lambda: self.targets,
             source=lambda: AlertSource("alpha", cluster_id),
@@ -203,6 +228,7 @@ class OneServer:
         for _ in range(seconds):
             self.now_s += 1
             self.alerts.tick()
+            self.store.tick()
 
 
 def issue(about=""):

@@ -10,10 +10,11 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlPermissionError, RewindError
 from rewinddb.server.alerts.documents import TARGETS
 from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.service import AlertService, LocalAlertStore
+from rewinddb.server.alerts.service import AlertService, Duty
 from rewinddb.server.alerts.state import AlertDelays
 from rewinddb.server.alerts.targets_table import targets_table
 from tests.reql.conftest import SmallWorld
+from tests.server.alerts.alone import local_store
 
 TABLE = r.db("rethinkdb").table("alert_targets")
 MAIL = {"name": "m", "url": "smtp://mail.example.com", "to": "ops@example.com"}
@@ -26,7 +27,8 @@ class World(SmallWorld):
         self.error = None
         self.fibers.wait = self.outcome
         alerts = AlertService(
-            LocalAlertStore("", lambda text: None, "c1"),
+            local_store("", lambda text: None, "c1"),
+            duty=lambda: Duty(is_leader=True),
             issues=list,
             targets=lambda: TARGETS.all(self.machine.catalog),
             source=lambda: AlertSource("alpha", "c1"),

@@ -3,7 +3,7 @@
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.server.cluster.cluster import WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
+from rewinddb.server.cluster.leadership_transfer import WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
 from rewinddb.server.data.admission import DRAIN_POLL_S, WriteAdmission
 
 
@@ -15,6 +15,10 @@ class Leader:
         self.admission = WriteAdmission(self, None, (), list)
         self.has_active_writers = True
         self.transfers = []
+        self.last_index = self.match = 10
+
+    def matches(self):
+        return {2: self.match}
 
     def transfer_leadership(self, member):
         self.transfers.append((member, self.admission.is_held))
@@ -66,3 +70,13 @@ def test_longer_wait_is_cut_short_by_an_urgent_transfer(leadership_transfer, lea
     leadership_transfer.transfer_to(3)
     clock.pump(usual_wait)
     assert leader.transfers
+
+
+def test_transfer_waits_for_a_successor_behind_a_slow_link(leader, clock, leadership_transfer):
+    leader.has_active_writers, leader.match = False, 8
+    leadership_transfer.transfer_to(2, drain_s=10)
+    clock.advance(4)
+    assert (leader.transfers, leader.admission.is_held) == ([], True)
+    leader.match = 10
+    clock.advance(DRAIN_POLL_S)
+    assert leader.transfers == [(2, True)]

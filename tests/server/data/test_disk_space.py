@@ -49,7 +49,7 @@ class World:
         self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
         self.clock = Clock()
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
-        folder = SimpleNamespace(path="/data", check=self.check)
+        folder = SimpleNamespace(path=".", check=self.check)
         self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
         self.space = DiskSpaceMonitor(
             folder,
