@@ -44,6 +44,7 @@ class ResumableFeed(RowChangeFeed):
             None  # by the chunks so far; None until a resumed feed has checked its position
         )
         self._next_replayed: tuple[float, float] = NOT_REPLAYING  # the log index and ordinal of that change, at least
+        self._silent_since_s = 0.0  # of its replay; infinite while the subscriber has yet to take a chunk
         if options.resume_after is None:
             self._reached = INITIALIZING if options.include_initial else self._opened_at
         if options.heartbeat_s is not None:
@@ -55,7 +56,7 @@ class ResumableFeed(RowChangeFeed):
         return [feed for feed in self._env.feeds if isinstance(feed, ResumableFeed)]
 
     def close(self) -> None:
-        self._next_replayed = NOT_REPLAYING
+        self._next_replayed, self._silent_since_s = NOT_REPLAYING, 0.0
         super().close()
 
     # -- positions
@@ -140,7 +141,7 @@ class ResumableFeed(RowChangeFeed):
         if self.options.resume_after is None:
             return super()._begin(env)
         assert self._reached is not None
-        self._initial, self._next_replayed = self._replay(env, self._reached), (0, 0)
+        self._initial, self._next_replayed = self._with_heartbeats(env, self._replay(env, self._reached)), (0, 0)
         self._check_not_overtaken(env, self._reached)
         return []
 
@@ -172,15 +173,32 @@ class ResumableFeed(RowChangeFeed):
             ):
                 raise refusal("a row was erased and written again, and only some parts of the union have reported that")
 
-    def _replay(self, env: Env, after: Progress) -> Iterator[Rows]:
-        """Yields the elements for the changes between a position and the opening of the feed.
+    def _with_heartbeats(self, env: Env, chunks: Iterator[Rows]) -> Iterator[Rows]:
+        """Reports the position of a replay in which no part of the query has had a change for a whole interval.
 
-        That may take longer than the subscriber waits, so heartbeats report the position reached. None comes before its
-        interval has passed, so that the first heartbeat still marks the end of a short replay.
+        Changes have positions of their own, and a subscriber may take the first heartbeat for the end of the replay.
+        The time that it spends on a response is therefore not silence.
         """
+        seconds, interval_s = env.world.seconds, self.options.heartbeat_s or inf
+        self._silent_since_s = answered_s = seconds()
+        reached = self._reached
+        for chunk in chunks:
+            now_s, out = seconds(), chunk
+            has_advanced, reached = self._reached != reached, self._reached  # not while it waits for another part
+            if has_advanced and not chunk and now_s - interval_s >= max(feed._silent_since_s for feed in self._group):
+                out = [self._typed({"position": self._position(self._progress()), "replaying": True}, "heartbeat")]
+            if out and now_s - interval_s >= answered_s:  # rare changes must not wait for a full response
+                self.ends_response, answered_s = True, now_s
+            if out:
+                self._silent_since_s = inf
+            yield out
+            if out:
+                self._silent_since_s = seconds()
+
+    def _replay(self, env: Env, after: Progress) -> Iterator[Rows]:
+        """Yields the elements for the changes between a position and the opening of the feed."""
         out: Rows = []
-        size, seconds, interval_s = 0, env.world.seconds, self.options.heartbeat_s or inf
-        heartbeat_due_s = seconds() + interval_s
+        size = 0
         changes = past_changes(env, self._table, after, self._opened_at.log_index, self._may_contain)
         others = [feed for feed in self._group if feed is not self]
         for number, change in enumerate(changes, 1):
@@ -194,9 +212,6 @@ class ResumableFeed(RowChangeFeed):
                 out += self._replayed_elements(change, after)
                 size += change.size
             if isinstance(change, Progress) or not number % REPLAY_CHANGES or size >= CHUNK_BYTES:
-                if seconds() >= heartbeat_due_s:
-                    out.append(self._typed({"position": self._position(self._reached)}, "heartbeat"))
-                    self.ends_response, heartbeat_due_s = True, seconds() + interval_s
                 yield out
                 out, size = [], 0
         self._next_replayed = NOT_REPLAYING

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections import Counter
 from collections.abc import Sequence
@@ -21,7 +22,7 @@ from rewinddb.model.effect import DELETE_ROW, Kind, encode
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, Unfinished
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.reql.feeds import old_rows, resume
+from rewinddb.reql.feeds import old_rows, resumable, resume
 from rewinddb.reql.feeds.hub import FeedHub
 from tests.example_counts import examples
 from tests.reql.conftest import SmallWorld
@@ -502,6 +503,32 @@ def test_subscriber_that_reconnects_at_each_heartbeat_of_a_long_replay_catches_u
         received += [(one["old_val"], one["new_val"]) for one in elements if "new_val" in one]
         positions.append(elements[-1]["position"])
     assert received == expected != [] and len(positions) > 5
+
+
+@pytest.mark.parametrize("query", [T, T.filter(r.row["id"] > 5).union(T.get_all(-1))], ids=str)
+def test_replay_that_delivers_changes_has_no_heartbeat_however_slow_its_subscriber_is(world, monkeypatch, query):
+    monkeypatch.setattr(resumable, "REPLAY_CHANGES", 2)
+    position, clock_s = world.position(query), 0
+    for number in range(60):
+        write(world, ("put", number % 12, number))
+    expected = world.missed(query, position)
+    monkeypatch.setattr(world, "seconds", lambda: clock_s)
+    response, elements = world.start(query.changes(heartbeat=1, resume_after=position), max_batch_rows=1), []
+    while all("new_val" in one for one in elements):
+        clock_s += 10
+        elements += map(json.loads, response.items)
+        response = response.cursor.next_batch() if len(elements) <= len(expected) else response
+    assert len(elements) == len(expected) + 1 and list(elements[-1]) == ["position"]
+
+
+def test_heartbeats_of_a_silent_replay_are_marked(world, monkeypatch):
+    monkeypatch.setattr(resume, "BATCH_WORK", 50)
+    position = world.position(T.get(0))
+    for number in range(1, 60):
+        write(world, ("put", number, number))
+    monkeypatch.setattr(world, "seconds", count().__next__)
+    _, [heartbeat] = world.open(T.get(0).changes(heartbeat=1, resume_after=position))
+    assert heartbeat["replaying"] is True and heartbeat["position"] != position
 
 
 def test_ready_state_has_the_position_after_the_initial_values(world):
