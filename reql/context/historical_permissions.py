@@ -6,7 +6,7 @@ is recorded, and the successor's permissions apply.
 
 Invariant: reading a table's history requires permission on the table as it is now, and on whichever table has its name
 now. Denials on a dropped table remain in force. Grants on it count only if a table has its name again, since otherwise
-nobody could see or revoke them.
+nobody could see or revoke them. The same holds for a database. A grant on such a namesake alone opens nothing.
 """
 
 from __future__ import annotations
@@ -122,15 +122,14 @@ def has_historical_permission(
         setting = grant_on_dropped(now, user, last, permission)
         if setting is False or (setting and (named is not None or include_dropped)):
             return setting
-    database = now.databases_by_uuid.get(source.database)
-    if database is None:
-        setting = grant_on_dropped(now, user, source.database, permission)
-        if setting is False or (setting and include_dropped and named_database is None):
-            return setting
-    present = [found for found in (database, named_database) if found is not None]
-    if not present:
-        return grants.has(permission)
-    return all(grants.has(permission, found.uuid) for found in present)
+    if named_database is not None and not grants.has(permission, named_database.uuid):
+        return False
+    if source.database in now.databases_by_uuid:
+        return grants.has(permission, source.database)
+    setting = grant_on_dropped(now, user, source.database, permission)
+    if setting is False or (setting and (named_database is not None or include_dropped)):
+        return setting
+    return grants.has(permission)
 
 
 def is_denied(now: Catalog, user: str, permission: str, source: HistoricalTable) -> bool:

@@ -27,10 +27,12 @@ from rewinddb.model.features import UNDO_SELECTIONS, UNDO_VALUES
 from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
+from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
 from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.historical_permissions import latest_successor
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import ACTIVE, JobDocument, JobQueue
@@ -238,11 +240,15 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
     if env.permissions is None or not (job.conflicts or job.returned or job.written_values):
         return job
     # Samples are row data, and the job's row outlasts a revoked permission.
-    grants = current_grants(env.data.catalog, env.user)
+    catalog, grants = env.data.catalog, current_grants(env.data.catalog, env.user)
+    written = (catalog.tables.get(one) or TABLE_RECORDS.get(catalog, str(one)) for one in job.table_ids or ())
+    uuids = {latest_successor(catalog, table.uuid) for table in written if table is not None}
 
     def may_read(sample: FieldSample | WrittenValue) -> bool:
-        table = find_table(env.data.catalog, TableName(*sample.table.split(".", 1)))
-        return table is not None and all(grants.has(name, table.database, table.uuid) for name in ("read", HISTORY))
+        table = find_table(catalog, TableName(*sample.table.split(".", 1)))
+        if table is None or (job.table_ids and table.uuid not in uuids):  # a grant on a namesake opens nothing
+            return False
+        return all(grants.has(name, table.database, table.uuid) for name in ("read", HISTORY))
 
     return replace(
         job,

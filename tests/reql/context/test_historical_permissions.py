@@ -133,6 +133,11 @@ def on_table(scope: dict[str, Any], name: str = "t") -> Any:
         ([r.grant("ann", READ), DB.grant("ann", DENY)], [r.db_drop("test")], False),
         ([r.grant("ann", READ), DB.grant("ann", DENY)], [r.db_drop("test"), r.db_create("test"), ON_DB], False),
         ([ON_DB], [r.db_drop("test"), r.db_create("test")], False),
+        (NOTHING, [r.db_drop("test"), r.db_create("test"), ON_DB], False),
+        (NOTHING, [r.db_drop("test"), r.db_create("test"), CREATE, ON_DB], False),
+        ([ON_DB], [r.db_drop("test"), r.db_create("test"), ON_DB], True),
+        ([r.grant("ann", READ)], [r.db_drop("test"), r.db_create("test")], True),
+        ([r.grant("ann", READ)], [r.db_drop("test"), r.db_create("test"), DB.grant("ann", DENY)], False),
         ([ON_DB], [r.db_drop("test"), r.db_create("test"), ON_DB], True),
         # another user of the same name
         ([ON_DB], RECREATE_USER, False),

@@ -422,6 +422,8 @@ def test_values_are_hidden_after_read_is_revoked(shop):
     assert shop.ask(values, "anna") == seen
     shop.ask(r.table_drop("items"))
     assert shop.ask(values, "anna") == {"returned": [], "conflicts": []}
+    shop.ask(r.table_create("items").do(lambda _: r.table("items").grant("anna", {"read": True})))
+    assert shop.ask(values, "anna") == {"returned": [], "conflicts": []}
     assert shop.ask(values) == seen
 
 
