@@ -225,7 +225,7 @@ def _write(
             "A restore drops nothing and changes no user. For an exact copy, review these and run them after it:"
         )
         notes += (f"    {command}" for command in commands)
-    preview = list(_format_preview(plans))
+    preview = list(_format_plans(plans, is_preview=True))
     for notice in (notice for plan in plans for notice in plan.notices):
         output.warn(notice)
     is_refused = not request["replace"] and any(plan.is_destructive for plan in plans)
@@ -241,13 +241,16 @@ def _write(
             writer.write(plans, bar, output.warn)
     except KeyboardInterrupt:
         raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
-    output.done([*map(_format_plan, plans), *notes, "restore successful"], {**document, "state": "successful"})
+    document |= {"state": "successful", "tables": [plan.as_plain() for plan in plans]}
+    output.done([*_format_plans(plans, is_preview=False), *notes, "restore successful"], document)
 
 
-def _format_preview(plans: Sequence[TablePlan]) -> Iterator[str]:
+def _format_plans(plans: Sequence[TablePlan], *, is_preview: bool) -> Iterator[str]:
+    verbs = ("would get", "would replace") if is_preview else ("got", "replaced")
     for plan in plans:
-        yield _format_plan(plan, "would be ")
-        yield from (f"    would get its {name}" for name in function_names(plan.functions))
+        yield _format_plan(plan, "would be " if is_preview else "")
+        for verb, functions in zip(verbs, plan.split_functions(), strict=True):
+            yield from (f"    {verb} its {name}" for name in function_names(functions))
 
 
 def _format_plan(plan: TablePlan, auxiliary: str = "") -> str:

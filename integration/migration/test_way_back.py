@@ -3,13 +3,16 @@
 import json
 import shlex
 import shutil
+from contextlib import ExitStack
 
 import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.replication import RAW, SHOP, Rewind, odd_documents, rows
+from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import SYSTEM
+from integration.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.own_vaults, pytest.mark.not_deployed("it swaps a single server")]
 
@@ -100,7 +103,7 @@ def test_way_back_keeps_everything_or_names_it(source, there, start, tmp_path):
     url = f"rethinkdb://admin@127.0.0.1:{source.port}"
     restore = "restore", "--to", "latest", "--into", url, "--replace", "-c", f"127.0.0.1:{server.port}"
     preview = run_cli(*restore, "--dry-run")
-    assert "would get its indexes `changed`, `code`" in preview.stdout
+    assert "would get its indexes `code`\n    would replace its indexes `changed`" in preview.stdout
     assert "`hired` cannot be copied" in preview.stderr and "`rotated` was set separately" in preview.stderr
     assert "`app`" not in preview.stderr and ODD_NAME not in preview.stderr
     for lost in ("unique constraint on `code`", "shop.new_name loses its schema", "`history` on shop.orders"):
@@ -109,6 +112,9 @@ def test_way_back_keeps_everything_or_names_it(source, there, start, tmp_path):
 
     commands = json.loads((result := run_cli(*restore, "--json")).stdout)["remaining_commands"]
     assert result.stderr == preview.stderr
+    [orders] = (one for one in json.loads(result.stdout)["tables"] if one["table"] == "shop.orders")
+    assert orders["added"] == {"indexes": ["code"], "write_hook": True}
+    assert orders["replaced"] == {"indexes": ["changed"], "write_hook": False}
     back = source.connect()
     assert "retired" in r.db_list().run(back) and USERS.get("left").run(back)
     for command in commands:
@@ -123,3 +129,25 @@ def test_way_back_keeps_everything_or_names_it(source, there, start, tmp_path):
     assert again[-1] == f"into {url}" and all(
         " 0 rows would be inserted, 0 changed, 0 deleted" in one for one in again[:-1]
     )
+
+
+@pytest.mark.needs("rethinkdb")
+def test_renamed_table_gets_its_replicas_before_its_predecessor_is_dropped(start, tmp_path):
+    with ExitStack() as stack:
+        stack.callback((first := RethinkDB(tmp_path / "first")).kill)
+        stack.callback(RethinkDB(tmp_path / "second", join=first).kill)
+        there, server = first.connect(), start()
+        wait_until(lambda: SYSTEM.table("server_config").count().run(there) == 2, "the second server")
+        r.table_create("orders", replicas=2).run(there)
+        r.table_create("cache").run(there)
+        run_all(server.connect(), [r.table_create("sales"), r.table_create("cache"), r.table("sales").insert({})])
+        url = f"rethinkdb://127.0.0.1:{first.port}"
+        restore = "restore", "--to", "latest", "--into", url, "--replace", "--json", "-c", f"127.0.0.1:{server.port}"
+        commands = json.loads(run_cli(*restore).stdout)["remaining_commands"]
+        assert "reconfigure" in commands[0] and "table_drop" in commands[-1]
+        assert set(commands) <= set(json.loads(run_cli(*restore).stdout)["remaining_commands"])
+        for command in commands:
+            run_cli(*shlex.split(command)[1:])
+        replicas = {one["name"]: len(one["shards"][0]["replicas"]) for one in SYSTEM.table("table_config").run(there)}
+        assert replicas == {"sales": 2, "cache": 1}
+        assert json.loads(run_cli(*restore, "--dry-run").stdout)["remaining_commands"] == []

@@ -15,6 +15,7 @@ from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, PermissionDe
 from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.migration.cutover.worker.identity import password_salt
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, grants_by_user
+from rewinddb.migration.cutover.worker.layouts import shape_of, usual_layout
 from rewinddb.migration.restore_into.accounts import grant_query
 from rewinddb.migration.restore_into.target_tables import TableAtTarget
 from rewinddb.model.documents import Row
@@ -37,7 +38,11 @@ class Remainder(NamedTuple):
 def find_remainder(source: DriverSession, destination: DriverSession, tables: Sequence[TableAtTarget]) -> Remainder:
     """`tables` are all those of the source. Raises ToolFailed."""
     infos, databases = {str(table.name): table.info for table in tables}, set(source.run("list databases", r.db_list()))
-    remainder = Remainder(list(_schema_queries(destination, databases, infos)), [])
+    listed = destination.run("list tables", _SYSTEM.table("table_config").order_by("db", "name"))
+    configs, remainder = {f"{config['db']}.{config['name']}": config for config in listed}, Remainder([], [])
+    if configs and not is_rewinddb(destination):  # there, each member has every table
+        _compare_replicas(destination, configs, set(infos), remainder)
+    remainder.queries.extend(_schema_queries(destination, configs, databases, infos))
     try:
         _compare_accounts(source, destination, {EVERYTHING, *databases, *infos}, remainder)
     except PermissionDenied as error:
@@ -45,13 +50,48 @@ def find_remainder(source: DriverSession, destination: DriverSession, tables: Se
     return remainder
 
 
-def _schema_queries(destination: DriverSession, databases: set[str], infos: Mapping[str, TableInfo]) -> Iterator[str]:
+def _compare_replicas(
+    destination: DriverSession, configs: Mapping[str, Row], names: set[str], found: Remainder
+) -> None:
+    """Gives the tables that the restore creates as many replicas as is usual there, or as a table that is dropped.
+
+    A renamed table arrives as a new one with a single replica, so these queries must precede the drops.
+    """
+    shapes = {name: shape_of(config["shards"]) for name, config in configs.items()}
+    dropped, new = shapes.keys() - names, names - shapes.keys()
+    usual = usual_layout([config["shards"] for config in configs.values()])
+    assert usual is not None
+    replicas = max([shape_of(usual)[1], *(shapes[name][1] for name in dropped)])
+    # An existing table keeps its layout. But if only the drops remain, an earlier run may have created it.
+    lacking = [name for name in sorted(new or (names if dropped else ())) if shapes.get(name, (1, 1))[1] < replicas]
+    if not lacking:
+        return
+    try:
+        servers = destination.run("list servers", _SYSTEM.table("server_config"))
+        possible = min(replicas, sum("default" in server["tags"] for server in servers))
+    except PermissionDenied:
+        possible = replicas  # the query says so if there are too few
+    for name in lacking:
+        shards, present = shapes.get(name, (1, 1))
+        if possible > present:
+            found.queries.append(f"{_term(name)}.reconfigure(shards={shards}, replicas={possible})")
+            found.queries.append(f"{_term(name)}.wait()")
+        if possible < replicas:
+            found.notices.append(
+                f"{name} needs {replicas} replicas like other tables there, but too few servers have the tag "
+                "`default`. Reconfigure it with other tags before you drop a table."
+            )
+
+
+def _schema_queries(
+    destination: DriverSession, configs: Mapping[str, Row], databases: set[str], infos: Mapping[str, TableInfo]
+) -> Iterator[str]:
     present = set(destination.run("list databases", r.db_list()))
     restored = {name.partition(".")[0] for name in infos}
     yield from (f"r.db_create({_quote(name)})" for name in sorted(databases - present - restored))
     yield from (f"r.db_drop({_quote(name)})" for name in sorted(present - databases))
-    for config in destination.run("list tables", _SYSTEM.table("table_config").order_by("db", "name")):
-        if (name := f"{config['db']}.{config['name']}") in infos:
+    for name, config in configs.items():
+        if name in infos:
             yield from _table_queries(_term(name), config, infos[name])
         elif config["db"] in databases:
             yield f"{_term(config['db'])}.table_drop({_quote(config['name'])})"

@@ -61,7 +61,9 @@ class TablePlan:
         ranges: (after, upto) of the key ranges that differ.
         not_there: requested keys that had no document at the recovery target.
         blockers: see `unique_keys`. None if the table has no unique index.
-        functions: the indexes and the write hook that an existing table gets after its rows.
+        functions: the indexes and the write hook that an existing table gets after its rows. `write` removes those
+            that the server refuses.
+        old_indexes, had_hook: what it had before.
         notices: what the user should know about its constraints. The first plan also has those about users.
     """
 
@@ -75,6 +77,8 @@ class TablePlan:
     not_there: list[Any] = field(default_factory=list)
     blockers: list[bytes] | None = None
     functions: TableInfo = field(default_factory=TableInfo)
+    old_indexes: Sequence[str] = ()
+    had_hook: bool = False
     notices: list[str] = field(default_factory=list)
 
     @property
@@ -87,10 +91,23 @@ class TablePlan:
         self.changed += len(change.changed)
         self.deleted += len(change.deleted)
 
+    def split_functions(self) -> tuple[TableInfo, TableInfo]:
+        """Returns those of `functions` that are new, and those that replace another."""
+        indexes, hook = self.functions.indexes, self.functions.hook
+        new = tuple(index for index in indexes if index.name not in self.old_indexes)
+        old = tuple(index for index in indexes if index.name in self.old_indexes)
+        new_hook, old_hook = (None, hook) if self.had_hook else (hook, None)
+        return TableInfo(indexes=new, hook=new_hook), TableInfo(indexes=old, hook=old_hook)
+
     def as_plain(self) -> dict[str, Any]:
         counts = {"inserted": self.inserted, "changed": self.changed, "deleted": self.deleted}
         missing = {"not_there": self.not_there} if self.not_there else {}
-        return {"table": str(self.name), "is_new": self.is_new, **counts, **missing}
+        functions = {
+            name: {"indexes": [index.name for index in info.indexes], "write_hook": info.hook is not None}
+            for name, info in zip(("added", "replaced"), self.split_functions(), strict=True)
+            if info.indexes or info.hook
+        }
+        return {"table": str(self.name), "is_new": self.is_new, **counts, **missing, **functions}
 
 
 class RemoteRestore:
@@ -163,7 +180,7 @@ class RemoteRestore:
             return  # `create_tables` completes it
         missing = missing_functions(self._session, plan.name, config, plan.past.info)
         if with_functions:
-            plan.functions = missing
+            plan.functions, plan.old_indexes, plan.had_hook = missing, config["indexes"], bool(config.get("write_hook"))
         else:
             plan.notices += (
                 f"{plan.name} has rows, so it does not get its former {one}." for one in function_names(missing)
@@ -227,7 +244,12 @@ class RemoteRestore:
         functions = [TableLoadPlan(plan.past.name, plan.name, plan.functions) for plan in plans]
         _, version = server_version(self._session)
         restore_indexes(self._session, functions, version, warn, bar)
-        restore_write_rules(self._session, functions, version, warn)
+        hooked = restore_write_rules(self._session, functions, version, warn)
+        for plan in plans:
+            indexes = plan.functions.indexes
+            refused = missing_functions(self._session, plan.name, {}, plan.functions).indexes if indexes else ()
+            hook = plan.functions.hook if plan.name in hooked else None
+            plan.functions = TableInfo(indexes=tuple(one for one in indexes if one not in refused), hook=hook)
 
     def _rewrite_skipped_rows(self, plan: TablePlan, has_hook: bool) -> None:
         """Deletes and inserts the rows that the server has taken for unchanged: see `equal_rows`."""
