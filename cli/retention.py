@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any, Final
 
@@ -10,13 +11,21 @@ import click
 from rewinddb.cli.options import combine
 from rewinddb.model.formatting import plural
 
+
+class _Days(click.types.FloatParamType):
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not math.isfinite(days := super().convert(value, param, ctx)):
+            self.fail(f"{value!r} is not a finite number of days.", param, ctx)
+        return days
+
+
 NO_RULE: Final = "none"
 _COUNT: Final = click.IntRange(1)
 _OPTIONS: Final[dict[str, tuple[click.ParamType[Any], str]]] = {
     "keep_images": (_COUNT, "keep the latest N base backups"),
     "keep_full": (_COUNT, "keep the latest N full backups and later ones"),
-    "keep_days": (click.FLOAT, "keep the base backups of the last N days"),
-    "window_days": (click.FLOAT, "keep any time of the last N days restorable"),
+    "keep_days": (_Days(), "keep the base backups of the last N days"),
+    "window_days": (_Days(), "keep any time of the last N days restorable"),
     "minimum_images": (_COUNT, "keep at least N base backups"),
 }
 
