@@ -6,7 +6,8 @@ members, alerts                         cluster status, membership, notification
 vault, backup, vault_listing            vaults, schedules and backups
 restore, restore_into, undo             recovery
 history, writes, at                     reading the past
-version_listing, local_times            the output of `history`; times in the user's zone
+version_listing                         the output of `history`
+local_times, time_text                  times as users type them, and as commands print them
 usage_hints, table_hints                what errors suggest
 branch, branch_run, prepare_file        branches
 replicate, cutover                      migration from RethinkDB

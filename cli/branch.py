@@ -19,7 +19,7 @@ from rewinddb.cli.local_times import (
     TARGET,
 )
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
-from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table, format_timestamp
+from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_duration, format_size, parse_duration_ms
@@ -213,7 +213,7 @@ def _format_ready(row: Row, host: str, server: ConnectionParams) -> list[str]:
     password = f', password="{row["password"]}"' if row.get("password") else ""
     tls = f", ssl={json.dumps({'ca_certs': tls_cert})}" if tls_cert else ""
     lines = [
-        f"{row['name']} is ready on port {row['port']}, with the data of {format_timestamp(row['moment'])}Z.",
+        f"{row['name']} is ready on port {row['port']}, with the data of {row['moment']}.",
         f"    r.connect({host_argument}port={row['port']}{password}{tls})",
     ]
     if server.password and not password:
@@ -240,7 +240,7 @@ def _branch_cells(row: Row) -> tuple[str, ...]:
         row["name"],
         str(row["port"]),
         row["state"],
-        f"{format_timestamp(row['moment'])}Z",
+        row["moment"],
         format_size(row["own_bytes"]),
         format_size(row["shared_bytes"]),
         _format_time_left(row, datetime.now(UTC)) if row["expires"] else NEVER,

@@ -9,7 +9,7 @@ import click
 
 from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.options import connection_options, file_option, pop_connection_params, quiet_option
-from rewinddb.cli.output import EXIT_CODES
+from rewinddb.cli.output import EXIT_CODES, print_message
 from rewinddb.dump.change_files import is_piped, open_writer
 from rewinddb.dump.change_stream import copy_changes
 from rewinddb.model.escaping import escape_indented
@@ -35,7 +35,7 @@ def changes(
 
     def notify(message: str) -> None:
         if not flags["quiet"]:
-            click.echo(escape_indented(message), err=True)
+            print_message(escape_indented(message))
 
     file = None if output is None or output == "-" else Path(output)
     if file is None and position_file is not None and is_piped():

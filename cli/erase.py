@@ -11,7 +11,7 @@ import click
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, format_table, format_timestamp, parse_key, string_key_hint
+from rewinddb.cli.output import EXIT_CODES, Output, format_table, parse_key, print_message, string_key_hint
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 
@@ -48,7 +48,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
 
 
 def _confirm(preview: Row, keys: Sequence[str]) -> None:
-    click.echo("\n".join([*preview["warnings"], *format_erasure(preview, keys)]), err=True)
+    print_message("\n".join([*preview["warnings"], *format_erasure(preview, keys)]))
     click.echo("Erase the rows and delete that history? [y/N] ", nl=False, err=True)
     answer = sys.stdin.readline()
     if not answer:
@@ -79,7 +79,7 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     yield from (_format_key(row, at, key) for at, key in enumerate(keys) if versions or at in row["not_there"])
     yield ""
     if row["purge"]:
-        since = "" if row["lost_since"] is None else f" from {format_timestamp(row['lost_since'])} UTC until now"
+        since = "" if row["lost_since"] is None else f" from {row['lost_since']} until now"
         if is_dry:
             yield "The purge deletes the history of all tables and branches, after a full backup into every vault."
             yield f"The recovery window{since} would be lost."
@@ -121,7 +121,5 @@ def _format_key(row: Row, at: int, key: str) -> str:
 
 def _remainder_cells(remainder: Row) -> list[str]:
     time = remainder["not_before"]
-    until = (
-        remainder["until"] if time is None else f"{format_timestamp(time)} UTC at the earliest: {remainder['until']}"
-    )
+    until = remainder["until"] if time is None else f"{time} at the earliest: {remainder['until']}"
     return [remainder["where"], remainder["what"], until]

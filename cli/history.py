@@ -14,7 +14,6 @@ from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
-    format_zoned_time,
 )
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
 from rewinddb.cli.output import (
@@ -75,7 +74,7 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
                 pipe = ReportingPipe(RestoreProgressBar(bar))
                 result = _read_history_locally(opened, data_dir, table, parse_key(key), count, pipe)
         lines = [] if output.as_json else format_history(result, limit, terminal_width())
-        output.done(lines + ([] if result["versions"] else string_key_hint(key)), result)
+        output.done(lines + ([] if result["versions"] else string_key_hint(key)), result, has_rows=True)
 
 
 def _read_history_locally(
@@ -93,7 +92,7 @@ def _read_history_locally(
 
 
 def _format_position(log_index: int, time: str | None) -> str:
-    return f"{format_zoned_time(time)} (index:{log_index})" if time else f"index:{log_index}"
+    return f"{time} (index:{log_index})" if time else f"index:{log_index}"
 
 
 @click.command("diff", cls=SectionedCommand, epilog=EXIT_CODES)

@@ -1,13 +1,12 @@
-"""Times in the user's zone: as people type them, and as listings show them.
+"""Times as people type them, in their own zone.
 
 A server cannot know its client's zone, so `TARGET` translates these forms into recovery targets before a command sees
-them. Listings use the same zone, so that a time that is copied from one means what it showed.
+them.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any, Final, NamedTuple
@@ -15,6 +14,7 @@ from typing import Any, Final, NamedTuple
 import click
 
 from rewinddb.cli.output import Output
+from rewinddb.cli.time_text import format_local_time
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import parse_duration_ms
 
@@ -86,7 +86,7 @@ def _place(found: re.Match[str], now: datetime) -> datetime:
     if found["hour"] and len(readings) > 1:
         raise BadSetting(
             f"{wall} occurs twice in the local time zone, because the clocks are set back.",
-            f"Choose one: {first.isoformat()} or {second.isoformat()}.",
+            f"Choose one: {format_local_time(first.isoformat())} or {format_local_time(second.isoformat())}.",
         )
     return readings[0]
 
@@ -112,38 +112,14 @@ class TargetType(click.types.StringParamType):
         if found is None:
             return str(value)
         if not found.target.startswith("-"):
-            meaning = f"{found.time:%Y-%m-%d %H:%M:%S %Z} ({found.target})"
+            meaning = format_local_time(found.target)
             meaning += ", which is in the future" if found.time > now else ""
         elif isinstance(ctx.params.get("vault"), str):  # it may count back from the vault's newest time
             meaning = found.target
         else:  # the server's clock decides
-            meaning = f"{found.target}, about {found.time.astimezone():%Y-%m-%d %H:%M:%S %Z}"
+            meaning = f"{found.target}, about {format_local_time(found.time.isoformat())}"
         output.notice(f"`{value}` means {meaning}.")
         return found.target
 
 
 TARGET: Final = TargetType()
-
-
-def format_local_time(iso_time: str) -> str:
-    """Formats an ISO 8601 time as `2026-03-01 12:00:00`."""
-    return format_exact_time(iso_time)[:19]
-
-
-def format_exact_time(iso_time: str) -> str:
-    """Like `format_local_time`, but with milliseconds, so that it can be the end of a period."""
-    return datetime.fromisoformat(iso_time).astimezone().isoformat(" ", "milliseconds")[:23]
-
-
-def format_end_time(start: str, end: str) -> str:
-    """Like `format_exact_time`, but without the date if the period began on the same day."""
-    return format_exact_time(end).removeprefix(format_exact_time(start)[:11])
-
-
-def format_zones(iso_times: Iterable[str]) -> str:
-    """Names the local zone at these times: `CET`, or `CET/CEST` if the clocks changed between them."""
-    return "/".join(dict.fromkeys(f"{datetime.fromisoformat(one).astimezone():%Z}" for one in iso_times))
-
-
-def format_zoned_time(iso_time: str) -> str:
-    return f"{format_local_time(iso_time)} {format_zones([iso_time])}"

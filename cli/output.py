@@ -1,7 +1,7 @@
 """Output and exit codes of all subcommands.
 
 Results go to standard output; notices, warnings and errors go to standard error. With --json, standard output is one
-JSON document, on failure too.
+JSON document, on failure too. Its times are in UTC, and all others in the local zone (`time_text`).
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import click
 
 from rewinddb.cli.click_classes import fields_to_options
 from rewinddb.cli.suggested_commands import complete_commands, login_hint
+from rewinddb.cli.time_text import localize_times
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
@@ -31,9 +32,9 @@ EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
 _MAX_ALIGNED_WIDTH: Final = 200
 
 
-def _print_message(text: str) -> None:
+def print_message(text: str) -> None:
     """A progress bar replaces `sys.stderr` to keep messages out of its line, and `err=True` would bypass that."""
-    click.echo(text, file=sys.stderr)
+    click.echo(localize_times(text), file=sys.stderr)
 
 
 class Output:
@@ -58,26 +59,26 @@ class Output:
 
     def notice(self, line: str) -> None:
         if not self.quiet and not self.as_json:
-            _print_message(escape_line(line))
+            print_message(escape_line(line))
 
     def data_notices(self, notices: Iterable[str]) -> None:
         """Says how a copy differs from its source, even with --quiet. With --json, the document has them instead."""
         for notice in () if self.as_json else notices:
-            _print_message(f"NOTE: {escape_line(notice)}")
+            print_message(f"NOTE: {escape_line(notice)}")
 
     def warn(self, line: str) -> None:
         self.warnings.append(line)
-        _print_message(f"Warning: {escape_indented(complete_commands(line))}")
+        print_message(f"Warning: {escape_indented(complete_commands(line))}")
 
-    def result(self, line: str) -> None:
-        """Prints one line of the result, unless --quiet or --json is given."""
+    def result(self, line: str, *, has_rows: bool = False) -> None:
+        """Prints one line of the result, unless --quiet or --json is given. The values of rows keep their zones."""
         if not self.quiet and not self.as_json:
-            click.echo(escape_line(line), err=self._to_stderr)
+            click.echo(escape_line(line if has_rows else localize_times(line)), err=self._to_stderr)
 
-    def done(self, lines: Iterable[str], document: Any, code: int = EXIT_OK) -> NoReturn:
+    def done(self, lines: Iterable[str], document: Any, code: int = EXIT_OK, *, has_rows: bool = False) -> NoReturn:
         """Prints the result as `lines` or, with --json, as `document`, and exits."""
         for line in lines:
-            self.result(line)
+            self.result(line, has_rows=has_rows)
         if self.as_json:
             click.echo(json.dumps(document, default=str, indent=self._json_indent), err=self._to_stderr)
         sys.exit(code)
@@ -85,7 +86,7 @@ class Output:
     def failed(self, message: str, document: Any, code: int = EXIT_FAILED) -> NoReturn:
         """Prints an error and, with --json, `document`, and exits."""
         message += login_hint(message)
-        click.echo(f"Error: {escape_indented(complete_commands(message.removeprefix('Error: ')))}", err=True)
+        print_message(f"Error: {escape_indented(complete_commands(message.removeprefix('Error: ')))}")
         self.done([], document, code)
 
     @contextmanager
@@ -131,13 +132,15 @@ class RestoreProgressBar:
         self._done = done
 
 
-def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:
+def format_table(header: Sequence[str], rows: Iterable[Sequence[str]], *, has_rows: bool = False) -> list[str]:
     """Aligns cells in columns, one line per row. Cells are plain text, and are neither wrapped nor truncated.
 
     A very wide cell shifts the rest of its own line, so that the other lines are not padded to its width.
+    Times are converted as in `Output.result`.
     """
     from rich.cells import cell_len  # slow to import
 
+    rows = rows if has_rows else (list(map(localize_times, row)) for row in rows)
     lines = [[(cell, cell_len(cell)) for cell in map(escape_line, row)] for row in (header, *rows)]
     widths = [
         max((width for _, width in column if width <= _MAX_ALIGNED_WIDTH), default=0)
@@ -151,11 +154,6 @@ def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[s
 def terminal_width() -> int | None:
     """Returns None if standard output is not a terminal."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
-
-
-def format_timestamp(iso_time: str) -> str:
-    """Shortens an ISO 8601 time in UTC to `2026-03-01 12:00:00`."""
-    return iso_time[:19].replace("T", " ")
 
 
 def format_rate(rows: int, seconds: float) -> str:

@@ -13,11 +13,6 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.cli.admin_client import Row
-from rewinddb.cli.local_times import (
-    format_end_time,
-    format_exact_time,
-    format_zones,
-)
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import format_table
 from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
@@ -176,13 +171,12 @@ def _format_origin(query: Row) -> str:
         label += f", {query['addresses']:,} addresses"
     period = _format_period(query)
     if query["queries"] == 1 and query["time"] == query["until"]:
-        period = f"at {format_exact_time(query['time'])} {format_zones([query['time']])}"
+        period = f"at {query['time']}"
     return f"{origin} wrote {_count(query['rows'], 'row')} {period} ({label})"
 
 
 def _format_period(query: Row) -> str:
-    start, end = query["time"], query["until"]
-    return f"from {format_exact_time(start)} to {format_end_time(start, end)} {format_zones([start, end])}"
+    return f"from {query['time']} to {query['until']}"
 
 
 def _format_counts(row: Row) -> str:

@@ -22,6 +22,7 @@ from rewinddb.backup.vaults.planning.vault_time import log_end_ms
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
 from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
+from rewinddb.cli.output import print_message
 from rewinddb.cli.vault_listing import format_state
 from rewinddb.dump.driver_client import ConnectionParams, PermissionDenied
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
@@ -109,7 +110,7 @@ class VaultArguments:
 
         resolved = resolve_url(self.access(), parse_recovery_target(target, now_ms()), image, now_ms())
         for note in resolved.notes:
-            click.echo(f"Warning: {escape_line(note)}", err=True)
+            print_message(f"Warning: {escape_line(note)}")
         vault = _open(resolved.access)
         vault.successors = resolved.successors
         return OpenedVault(vault, resolved.access, resolved.notes, resolved.passed, resolved.is_holder)

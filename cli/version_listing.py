@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import Row, times_to_iso
-from rewinddb.cli.local_times import format_local_time, format_zoned_time, format_zones
 from rewinddb.cli.output import format_table
+from rewinddb.cli.time_text import localize_times
 from rewinddb.cli.wrapping import INDENT, fill, wrap
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import plural
@@ -33,11 +33,12 @@ def format_history(result: Row, limit: int | None, width: int | None) -> list[st
     if result.get("more") or len(versions) < len(result["versions"]):
         summary += "; a higher --limit lists older ones"
     elif result["known_since"]:
-        summary += f" since {format_zoned_time(result['known_since'])}, where the known history begins"
+        summary += f" since {result['known_since']}, where the known history begins"
     elif result["known_since_log_index"]:
         summary += f" since log index {result['known_since_log_index']}, where the known history begins"
     lines = _format_versions(versions, result["table"], width) if versions else ()
-    return [*lines, summary, *([RESTRICTED] if result.get("restricted") else []), *format_gap_lines(result)]
+    notes = [summary, *([RESTRICTED] if result.get("restricted") else []), *format_gap_lines(result)]
+    return [*lines, *map(localize_times, notes)]
 
 
 def _with_previous_rows(oldest_first: Sequence[Row]) -> Iterator[tuple[Row, Row | None]]:
@@ -50,17 +51,20 @@ def _with_previous_rows(oldest_first: Sequence[Row]) -> Iterator[tuple[Row, Row 
 
 
 def _format_versions(versions: Sequence[tuple[Row, Row | None]], table: str, width: int | None) -> Iterator[str]:
-    columns = (f"TIME ({format_zones(one['time'] for one, _ in versions)})", "USER", "QUERY", "CHANGE")
-    cells = ((format_local_time(one["time"]), one["user"] or "-", one["query"] or "-", "-") for one, _ in versions)
+    columns = ("TIME", "USER", "QUERY", "CHANGE")
+    cells = ((one["time"], one["user"] or "-", one["query"] or "-", "-") for one, _ in versions)
     header, *starts = format_table(columns, cells)
     margin = header.index("CHANGE")
     if is_narrow := width is not None and width - margin < MIN_CHANGE_WIDTH:
         margin = len(INDENT)
     room = max((width or DEFAULT_WIDTH) - margin, MIN_CHANGE_WIDTH)
+    # A time selects the last version of its millisecond, so an earlier one needs its log index.
+    last_indexes = {one["time"]: one["log_index"] for one, _ in sorted(versions, key=lambda pair: pair[0]["log_index"])}
     yield header
     for start, (version, previous) in zip(starts, versions, strict=True):
         parts = _describe(version, previous, room)
         parts += [f"in {version['table']}"] if version["table"] != table else []
+        parts += [f"as of index:{version['log_index']}"] if version["log_index"] < last_indexes[version["time"]] else []
         parts += ["the log before this is missing"] if version["gap"] else []
         parts = [escape_line(part) for part in (*(f"{one}," for one in parts[:-1]), parts[-1])]
         lines = [piece for line in fill(parts, room) for piece in wrap(line, room)] if width else [" ".join(parts)]

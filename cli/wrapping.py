@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from rewinddb.cli.time_text import localize_times
 from rewinddb.model.escaping import escape_line
 
 INDENT: Final = " " * 4
@@ -59,7 +60,7 @@ def fill(parts: Iterable[str], width: int) -> list[str]:
 
 def wrap_prose(lines: Iterable[str], width: int | None) -> Iterator[str]:
     """Breaks sentences between words, but never within backquotes, so that a command can still be pasted."""
-    for line in lines:
+    for line in map(localize_times, lines):  # an offset is longer than `Z`
         if width is None or fits_width([line], width):
             yield line
         else:

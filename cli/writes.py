@@ -12,9 +12,6 @@ from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
-    format_end_time,
-    format_local_time,
-    format_zones,
 )
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, same_server
 from rewinddb.cli.output import (
@@ -143,24 +140,15 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
         for change in _restorable_drops(query)
     ]
     drops.sort(key=itemgetter("drop"), reverse=True)
-    rows = [
-        (str(row["drop"]), format_local_time(row["time"]), _format_origin(row), _restore_command(row["command"]))
-        for row in drops
-    ]
+    rows = [(str(row["drop"]), row["time"], _format_origin(row), _restore_command(row["command"])) for row in drops]
     lines = (
-        format_table(("DROP", _time_heading(drops), "WHO", "RESTORE WITH"), rows)
-        if drops
-        else [f"The log has no drop of {name}."]
+        format_table(("DROP", "TIME", "WHO", "RESTORE WITH"), rows) if drops else [f"The log has no drop of {name}."]
     )
     if result["more"]:
         lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
     if result["since"] is not None:
         lines.append(f"Drops before {result['since']} may be missing.")
     output.done(lines, {"drops": drops, "more": result["more"], "since": result["since"]})
-
-
-def _time_heading(rows: list[Row]) -> str:
-    return f"TIME ({format_zones(row['time'] for row in rows)})"
 
 
 def format_writes(result: Row, width: int | None) -> list[str]:
@@ -177,7 +165,7 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     if not queries:
         nothing = "No row was written." if jobs else "Nothing was written."
         return ["No write is known to match." if unknown or is_restricted else nothing, *wrap_prose(notes, width)]
-    columns = ("QUERY", _time_heading(queries), "WHO", "ROWS", "WHAT")
+    columns = ("QUERY", "TIME", "WHO", "ROWS", "WHAT")
     cells = list(map(_query_cells, queries))
     header, *rows = format_table(columns, cells)
     is_wrapped = width is not None and not fits_width(rows, width)
@@ -188,15 +176,12 @@ def format_writes(result: Row, width: int | None) -> list[str]:
     for query, row, (*_, text) in zip(queries, rows, cells, strict=True):
         lines += [*wrap_hanging(row, width), *wrap_indented(text, width)] if is_wrapped else [row]
         if "addresses" in query:
-            lines.append(f"{indent}until {format_end_time(query['time'], query['until'])}")
+            lines.append(f"{indent}until {query['until']}")
         if largest := query.get("largest"):
             lines.append(f"{indent}largest query: {largest['query']} ({largest['rows']:,} rows)")
         if variants := query.get("variants"):
-            counts, until = (
-                _format_counts({**variants, "changes": []}),
-                format_end_time(query["time"], variants["until"]),
-            )
-            lines.append(f"{indent}all variants of this statement: {counts} until {until}")
+            counts = _format_counts({**variants, "changes": []})
+            lines.append(f"{indent}all variants of this statement: {counts} until {variants['until']}")
         for change in _restorable_drops(query):
             lines.append(f"{indent}restore with: {_restore_command(change['bring_back'])}")
             if "bring_back_python" in change:
@@ -212,7 +197,7 @@ def format_writes(result: Row, width: int | None) -> list[str]:
 
 def _query_cells(query: Row) -> tuple[str, ...]:
     text = query["text"] or ", ".join(query["tables"])
-    return query["query"], format_local_time(query["time"]), _format_origin(query), _format_counts(query), text
+    return query["query"], query["time"], _format_origin(query), _format_counts(query), text
 
 
 def _format_origin(query: Row) -> str:

@@ -87,7 +87,7 @@ def _format_table(rows: Iterator[Any], has_footer: bool) -> Iterator[str]:
     while batch := [_summarize_keys(_as_object(row)) for row in islice(rows, PAGE_ROWS)]:
         fields = _field_names(batch)
         records = [{field: _cell(row[field]) for field in fields if field in row} for row in batch]
-        lines = format_table(fields, ([record.get(field, "") for field in fields] for record in records))
+        lines = format_table(fields, ([record.get(field, "") for field in fields] for record in records), has_rows=True)
         if width is not None and (is_expanded := is_expanded or not fits_width(lines, width)):
             lines = format_records(records, width)
         yield "\n" * bool(count) + "\n".join(lines) + "\n"

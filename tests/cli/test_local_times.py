@@ -8,7 +8,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from rewinddb.cli.local_times import TARGET, format_zoned_time, translate_time
+from rewinddb.cli.local_times import TARGET, translate_time
 from rewinddb.cli.main import main
 from rewinddb.cli.options import output_options
 from rewinddb.model.errors import BadSetting
@@ -59,16 +59,11 @@ def test_recovery_targets_and_nonsense_are_left_to_the_command():
 
 @pytest.mark.parametrize(
     ("typed", "reason"),
-    [("02:30", "does not exist"), ("2025-10-26 02:30", r"2025-10-26T02:30:00\+02:00 or 2025-10-26T02:30:00\+01:00")],
+    [("02:30", "does not exist"), ("2025-10-26 02:30", r"02:30:00.000\+02:00 or 2025-10-26T02:30:00.000\+01:00")],
 )
 def test_skipped_and_repeated_hours_are_refused(typed, reason):
     with pytest.raises(BadSetting, match=reason):
         translate_time(typed, NOW)
-
-
-@pytest.mark.parametrize("instant", ["2025-10-26T00:30:00Z", "2025-10-26T01:30:00Z"])
-def test_printed_time_can_be_typed_even_in_a_repeated_hour(instant):
-    assert translate_time(format_zoned_time(instant), NOW).time == datetime.fromisoformat(instant)
 
 
 def test_meaning_goes_to_standard_error_and_a_refusal_is_json_too():
@@ -79,7 +74,7 @@ def test_meaning_goes_to_standard_error_and_a_refusal_is_json_too():
         click.echo(to)
 
     result = CliRunner().invoke(command, ["--to", "2025-01-02 05:45"])
-    assert result.stdout == "2025-01-02T05:45:00+01:00\n" and "05:45:00 CET" in result.stderr
+    assert result.stdout == "2025-01-02T05:45:00+01:00\n" and "2025-01-02T05:45:00.000+01:00" in result.stderr
     assert CliRunner().invoke(command, ["--to", "10m", "-q"]).output == "-10m\n"
     result = CliRunner().invoke(command, ["--to", "2025-10-26 02:30", "--json"])
     assert result.exit_code == 2 and "twice" in json.loads(result.stdout)["error"]

@@ -40,7 +40,7 @@ def numbers(line):
 
 def test_query_counts_and_redo_command_are_shown():
     origin, text, _, counts, _, redo = output(changed=2292, inserted=3, unchanged=8)
-    assert all(part in origin for part in ("anna", "127.0.0.1", "2,300", "2026-12-22 07:57:37", "query 56"))
+    assert all(part in origin for part in ("anna", "127.0.0.1", "2,300", "2026-12-22T07:57:37", "query 56"))
     assert text.strip() == QUERY["text"]
     assert numbers(counts) == ["2,292", "3", "8"]
     assert redo.endswith("rewinddb undo 812")

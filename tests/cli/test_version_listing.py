@@ -5,11 +5,11 @@ import pytest
 from rewinddb.cli.version_listing import format_changed_fields, format_history
 from rewinddb.cli.wrapping import fits_width
 
-VERSION = {"time": "2026-03-01T12:00:00.4Z", "change": "changed", "table": "d.t", "user": "ann", "query": "7"}
+VERSION = {"time": "2026-03-01T12:00:00.000Z", "change": "changed", "table": "d.t", "user": "ann", "query": "7"}
 
 
 def listing(*versions, width=None):
-    versions = [{**VERSION, "gap": False, **one} for one in versions]
+    versions = [{**VERSION, "gap": False, "log_index": 7, **one} for one in versions]
     result = {"table": "d.t", "known_since_log_index": 0, "known_since": None, "versions": versions}
     return format_history(result, None, width)
 
@@ -21,11 +21,11 @@ def test_each_version_has_a_line_with_its_changed_fields():
         {"row": {"a": {"b": 5, "c": 2}, "y": None}},
         {"row": None, "change": "deleted", "gap": True},
     ) == [
-        "TIME (UTC)           USER  QUERY  CHANGE",
-        '2026-03-01 12:00:00  -     -      existed {"x": 0, "a": {"b": 1, "c": 2}}',
-        '2026-03-01 12:00:00  ann   7      created {"n": 1}, in d.new',
-        "2026-03-01 12:00:00  ann   7      a.b: 1 -> 5, x: 0 -> (missing), y: (missing) -> null",
-        "2026-03-01 12:00:00  ann   7      deleted, the log before this is missing",
+        "TIME                      USER  QUERY  CHANGE",
+        '2026-03-01T12:00:00.000Z  -     -      existed {"x": 0, "a": {"b": 1, "c": 2}}',
+        '2026-03-01T12:00:00.000Z  ann   7      created {"n": 1}, in d.new',
+        "2026-03-01T12:00:00.000Z  ann   7      a.b: 1 -> 5, x: 0 -> (missing), y: (missing) -> null",
+        "2026-03-01T12:00:00.000Z  ann   7      deleted, the log before this is missing",
         "4 versions",
     ]
 
@@ -39,3 +39,8 @@ def test_time_is_one_value():
 def test_long_changes_fit_the_terminal(width):
     lines = listing(*({"row": {f"f{n}": letter * 90 for n in range(5)}} for letter in "a茶"), width=width)
     assert fits_width(lines, width) and sum("->" in line for line in lines) == 5
+
+
+def test_version_that_shares_its_millisecond_with_a_later_one_shows_its_log_index():
+    _, first, second, _ = listing({"row": {"n": 1}}, {"row": {"n": 2}, "log_index": 8})
+    assert first.endswith("as of index:7") and "index:" not in second

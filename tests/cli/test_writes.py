@@ -25,11 +25,12 @@ def output(*written, more=0, since=None, width=200):
 
 def test_columns_fit_their_content():
     many = {"query": "68..97", "user": "app", "queries": 30, "inserted": 30, "changed": 0}
+    text = 'r.table("items").update({price: ...})'
     assert output({}, many, {"user": "", "address": "", "text": ""})[:4] == [
-        "QUERY   TIME (UTC)           WHO            ROWS                      WHAT",
-        '56      2026-12-22 07:57:37  anna@10.0.0.7  2,300 changed             r.table("items").update({price: ...})',
-        '68..97  2026-12-22 07:57:37  app@10.0.0.7   30 inserted (30 queries)  r.table("items").update({price: ...})',
-        "56      2026-12-22 07:57:37  unknown        2,300 changed             shop.items",
+        "QUERY   TIME                      WHO            ROWS                      WHAT",
+        "56      2026-12-22T07:57:37.123Z  anna@10.0.0.7  2,300 changed             " + text,
+        "68..97  2026-12-22T07:57:37.123Z  app@10.0.0.7   30 inserted (30 queries)  " + text,
+        "56      2026-12-22T07:57:37.123Z  unknown        2,300 changed             shop.items",
     ]
 
 
@@ -56,11 +57,11 @@ def test_folded_line_has_its_addresses_end_and_largest_query():
     }
     _, line, *details = output(folded)
     assert "anna, 4 addresses" in line
-    assert [one.strip() for one in details] == ["until 08:00:01.000", "largest query: 60 (25 rows)"]
+    assert [one.strip() for one in details] == ["until 2026-12-22T08:00:01.000Z", "largest query: 60 (25 rows)"]
 
 
 def test_long_query_wraps_only_on_a_terminal():
-    for width in (50, 110):
+    for width in (60, 110):
         lines = output({"text": "x" * 500}, width=width)
         assert max(map(len, lines)) == width and "".join(lines).count("x") == 500
         assert all(line.startswith("    ") for line in lines[2:])
