@@ -107,7 +107,7 @@ class BranchBuilder:
             data.mkdir(mode=0o700, parents=True)
             rows = data / "rows"
             if request.at:
-                checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at)
+                checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at, user=None)
             else:
                 checkpoint = await self.link(source, rows)
             prepared = await self._prepare(request, rows) if request.prepare else []

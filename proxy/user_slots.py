@@ -5,9 +5,12 @@ No user can take so many slots that others get none, and some are reserved for `
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Mapping
+from functools import partial
 from typing import Final
+
+from twisted.internet.defer import Deferred
 
 from rewinddb.reql.context.permissions import ADMIN
 
@@ -55,3 +58,48 @@ class UserSlots:
         self.held[user] -= 1
         if not self.held[user]:
             del self.held[user]
+
+
+class SlotQueue:
+    """Makes requests wait for a slot. Those of one user keep their order, and users take turns."""
+
+    def __init__(self, slots: UserSlots) -> None:
+        self._slots = slots
+        self._waiting: dict[str, OrderedDict[Deferred[None], None]] = {}  # the user served last is at the end
+        self._is_granting = False
+
+    def acquire(self, user: str) -> Deferred[None]:
+        """Fires once the user has a slot, which must then be released. Cancelling it before that leaves the queue."""
+        granted: Deferred[None] = Deferred(partial(self._leave, user))
+        self._waiting.setdefault(user, OrderedDict())[granted] = None
+        self._grant()
+        return granted
+
+    def release(self, user: str) -> None:
+        self._slots.release(user)
+        self._grant()
+
+    def fail_waiting(self, error: Exception) -> None:
+        waiting, self._waiting = self._waiting, {}
+        for granted in [granted for queue in waiting.values() for granted in queue]:
+            granted.errback(error)
+
+    def _leave(self, user: str, granted: Deferred[None]) -> None:
+        del self._waiting[user][granted]
+        if not self._waiting[user]:
+            del self._waiting[user]
+
+    def _grant(self) -> None:
+        if self._is_granting:  # a request has ended at once; thousands in a row must not recurse
+            return
+        self._is_granting = True
+        try:
+            while (user := next(filter(self._slots.can_acquire, self._waiting), None)) is not None:
+                queue = self._waiting.pop(user)
+                granted, _ = queue.popitem(last=False)
+                if queue:
+                    self._waiting[user] = queue
+                self._slots.acquire(user)
+                granted.callback(None)
+        finally:
+            self._is_granting = False

@@ -76,15 +76,17 @@ OnProgress = Callable[[Progress], None]
 def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[SystemTable]:
     def history(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = replace(parse_history_key(key), viewer=_viewer(env))
-        return env.fibers.wait(reader.run(request, on_progress=on_progress))
+        return env.fibers.wait(reader.run(request, user=env.user, on_progress=on_progress))
 
     def differences(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = replace(parse_diff_key(key), viewer=_viewer(env))
-        return env.fibers.wait(reader.run(request, request.first, request.second, on_progress=on_progress))
+        return env.fibers.wait(
+            reader.run(request, request.first, request.second, user=env.user, on_progress=on_progress)
+        )
 
     def activity(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = parse_activity_key(key, reader.now_ms())
-        return env.fibers.wait(reader.run(request, on_progress=on_progress))
+        return env.fibers.wait(reader.run(request, user=env.user, on_progress=on_progress))
 
     def writes(env: Env, key: Any, on_progress: OnProgress) -> object:
         writes_filter, catalog = parse_writes_key(key, reader.now_ms()), env.world.data.catalog
@@ -99,6 +101,7 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         work = reader.run(
             FindWrites(filter=writes_filter, since=since, until=until),
             since or format_time(writes_filter.from_ms),
+            user=env.user,
             on_progress=on_progress,
         )
         report: WritesReport = env.fibers.wait(work)
@@ -109,10 +112,9 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         )
 
     def vault_contents(env: Env, key: Any) -> object:
-        if (work := reader.list_vault(key)) is None:
-            return None
-        listing = env.fibers.wait(work)
-        env.fibers.wait(ensureDeferred(tasks.compare_listing(key, listing)))
+        listing = env.fibers.wait(reader.queue.run(env.user, lambda: reader.list_vault(key)))
+        if listing is not None:
+            env.fibers.wait(ensureDeferred(tasks.compare_listing(key, listing)))
         return listing
 
     return [

@@ -13,9 +13,9 @@ Invariant: keys and values are shown only if both sides descend from the same ma
 from __future__ import annotations
 
 import secrets
+from collections.abc import Awaitable
 from typing import Any, Final
 
-from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
@@ -50,8 +50,10 @@ def branch_diffs_table(branches: BranchService, history: HistoryReader, context:
 
     @with_progress
     def compute_here(env: Env, key: Any, on_progress: OnProgress) -> object:
-        work = _Comparison(branches, history, context.launcher, on_progress).run(*parse_key(key))
-        return env.fibers.wait(Deferred.fromCoroutine(work))
+        def compare() -> Awaitable[BranchDiff]:
+            return _Comparison(branches, history, context.launcher, on_progress).run(*parse_key(key))
+
+        return env.fibers.wait(history.queue.run(env.user, compare))
 
     def compute(env: Env, key: Any) -> object:
         name, _, _ = parse_key(running_key(key) or key)

@@ -160,7 +160,7 @@ class SourceJobs:
         async def judge() -> ReplicaStates:
             await self._prover.settle(request.to, request.names, lambda: None)
             await self._history.wait_until_readable(self._context.applied_index())
-            return await self._history.run(request, request.to)
+            return await self._history.run(request, request.to, user=env.user)
 
         states: ReplicaStates = env.fibers.wait(Deferred.fromCoroutine(judge()))
         if env.permissions is None:

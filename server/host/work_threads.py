@@ -6,7 +6,6 @@ Short work that needs no pool of its own uses Twisted's `deferToThread` instead.
 from __future__ import annotations
 
 import threading
-from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
@@ -16,7 +15,7 @@ from twisted.internet.defer import Deferred
 
 from rewinddb.model.errors import ReqlOpIndeterminateError
 from rewinddb.proxy.session import SHUTTING_DOWN
-from rewinddb.proxy.user_slots import UserSlots
+from rewinddb.proxy.user_slots import SlotQueue, UserSlots
 from rewinddb.reql.context.env import Env
 
 T = TypeVar("T")
@@ -89,36 +88,21 @@ class UserThreads:
     """A pool with per-user quotas, for scripts and HTTP requests. Work that exceeds a quota delays no other user."""
 
     def __init__(self, slots: UserSlots, name: str, soon: CallFromThread) -> None:
-        self._slots = slots
+        self._queue = SlotQueue(slots)
         self._soon = soon
         self._threads = ThreadPoolExecutor(slots.count, thread_name_prefix=name)
-        self._queue: deque[tuple[str, Future[Any], Callable[[], Any]]] = deque()
 
     def submit(self, user: str, work: Callable[[], T], on_cancel: Callable[[], object]) -> Deferred[T]:
-        """Runs `work` in a thread once `user` has a free slot. Cancelling the Deferred calls `on_cancel`."""
-        future: Future[T] = Future()
-        self._queue.append((user, future, work))
-        self._start_queued()
-        return _to_deferred(future, self._soon, on_cancel)
+        """Runs `work` in a thread once `user` has a free slot. Cancelling the Deferred then calls `on_cancel`."""
+
+        def start(_: None) -> Deferred[T]:
+            future = self._threads.submit(work)
+            future.add_done_callback(lambda _: self._soon(self._queue.release, user))
+            return _to_deferred(future, self._soon, on_cancel)
+
+        return self._queue.acquire(user).addCallback(start)
 
     def close(self) -> None:
         """Stops the pool and fails the queued work."""
-        while self._queue:
-            self._queue.popleft()[1].cancel()
+        self._queue.fail_waiting(ReqlOpIndeterminateError(SHUTTING_DOWN))
         self._threads.shutdown(wait=False)
-
-    def _start_queued(self) -> None:
-        """Starts all queued work that has a free slot, in arrival order."""
-        full: set[str] = set()
-        for entry in list(self._queue):
-            user, future, work = entry
-            if user in full or not self._slots.can_acquire(user):
-                full.add(user)
-                continue
-            self._queue.remove(entry)
-            self._slots.acquire(user)
-            self._threads.submit(_complete, future, work).add_done_callback(partial(self._soon, self._release, user))
-
-    def _release(self, user: str, _: Future[None]) -> None:
-        self._slots.release(user)
-        self._start_queued()

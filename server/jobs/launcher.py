@@ -117,6 +117,10 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
             self._transport.kill()
             self._launcher.call_later(KILL_TIMEOUT_S, self._end)
 
+    @property
+    def is_killed(self) -> bool:
+        return self._failure is not None
+
     def fail_to_start(self, error: Exception) -> None:
         self._failure = self._failure or WorkerFailed(f"The worker process could not be started: {error}.")
         self._end()
@@ -232,6 +236,9 @@ class WorkerLauncher:
         return worker
 
     async def _spawn(self, worker: Worker[Any, Any], request: AnyRequest) -> None:
+        if worker.is_killed:  # a closed connection cancels its requests one by one, and each lets the next one start
+            worker.fail_to_start(RewindError("it was cancelled"))
+            return
         environment = {**MALLOC_ENVIRONMENT, **os.environ, "PYTHONUNBUFFERED": "1"}
         kind = f"{request.__struct_config__.tag} {request.store_scheme()}".rstrip()
         try:

@@ -36,6 +36,7 @@ from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.messages import CommandT, EventT, Progress
 from rewinddb.server.jobs.sleeper import Sleeper
+from rewinddb.server.jobs.worker_queue import WorkerQueue
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -91,6 +92,7 @@ class HistoryReader:
         self.scratch_dir = scratch_dir
         self._check_time = check_time
         self._is_branch = is_branch
+        self.queue = WorkerQueue()
 
     # -- history queries
 
@@ -102,9 +104,13 @@ class HistoryReader:
         self,
         request: SimpleHistoryRequest[T],
         *targets: str,
+        user: str | None,
         on_progress: Callable[[Progress], object] = lambda progress: None,
     ) -> Deferred[T]:
-        """Runs a request on the best source that has the recovery targets, or the whole history if there are none."""
+        """Runs a request on the best source that has the recovery targets, or the whole history if there are none.
+
+        The query of a `user` waits in `queue`. A job passes None, since it has waited in its own.
+        """
 
         def attempt(name: str, source: HistorySource) -> Deferred[T]:
             return self.start(replace(request, source=source), on_progress=on_progress).done
@@ -112,7 +118,7 @@ class HistoryReader:
         async def run() -> T:
             return await self.try_sources(await self.sources(targets), attempt)
 
-        return Deferred.fromCoroutine(run())
+        return Deferred.fromCoroutine(run()) if user is None else self.queue.run(user, run)
 
     def start(
         self,
@@ -252,13 +258,13 @@ class HistoryReader:
         """Whether some vault is not known to be failing."""
         return any(one.display_state not in (UNAVAILABLE, REFUSED) for one in self._archiver.statuses.values())
 
-    def list_vault(self, name: object) -> Deferred[VaultListing] | None:
+    async def list_vault(self, name: object) -> VaultListing | None:
         """Lists the named vault. Returns None if there is none."""
         for vault in self._documents.all(VAULTS).values():
             if vault.name == name:
                 worker = self._launcher.start(ListVault(vault=vault.ref))
                 kill_if_vault_hangs(self._launcher, worker, vault.ref)
-                return worker.done
+                return await worker.done
         return None
 
     # -- sources

@@ -330,7 +330,7 @@ class RestoreRunner:
             if visible:  # the diff must hide the same rows
                 diff = await job.wait_for(history.start(structs.replace(request, source=source)).done)
             else:
-                diff = await job.wait_for(history.run(request, first, LATEST))
+                diff = await job.wait_for(history.run(request, first, LATEST, user=None))
             reports = {report.before: report for report in reversed(diff.tables)}
             previews = (
                 preview_table(data, one, reports.get(str(one.source.name)), visible.get(one.source.table_id))

@@ -4,8 +4,9 @@ A point is cached under a key that always means the same log position, never und
 storage directory and one engine. It starts with the files of another point if the first table that is read is the same
 there.
 
-Each point uses disk space, so their number is limited. A new one evicts the least recently read; it is refused if
-queries are reading from all of them.
+Each point uses disk space, so their number is limited. A new one evicts the least recently read; if queries are reading
+from all of them, it waits. An interrupted query leaves that queue, but a catalog or table that it has requested is
+still prepared, so that a client with a short timeout succeeds on a later attempt.
 """
 
 from __future__ import annotations
@@ -19,7 +20,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
-from weakref import WeakSet
 
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
@@ -38,7 +38,7 @@ from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResu
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.errors import BadSetting, ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.reql.context.env import Env
@@ -76,8 +76,10 @@ class _PointInTime:
         self.catalog: SharedResult
         self.used_s = 0.0
         self.rows: PointInTimeRows | None = None
-        self.queries: WeakSet[ViewData] = WeakSet()  # one per running query
-        self.jobs = 0  # worker processes working on it
+        self.reader = user  # the last user who began to read it, in whose name its workers wait
+        self.queries = 0
+        self.jobs = 0  # workers that prepare its catalog or tables
+        self.lookups = 0  # workers that look up rows
         self.entry_ms: int | None = None  # the time of its last entry, if it can stand for later times too
         self.versions: dict[int, _TableVersion] = {}  # by table ID
         self.numbers = itertools.count(1)  # of the directories in `folder`
@@ -90,18 +92,25 @@ class _PointInTime:
         return own is not None and others is not None and own.has_same_contents(others)
 
     def is_in_use(self, quiet_s: float) -> bool:
-        """Whether a job is running, or a query that has read since `quiet_s` is still open or waiting."""
-        return self.jobs > 0 or (self.used_s > quiet_s and (self.rows is None or len(self.queries) > 0))
+        """Whether a worker is requested, or a query that has read since `quiet_s` is still open."""
+        return self.jobs + self.lookups > 0 or (self.used_s > quiet_s and self.queries > 0)
 
-    def track(self, job: Deferred[Any]) -> Deferred[Any]:
-        """Counts a job as running until it ends."""
-        self.jobs += 1
 
-        def ended(outcome: Any) -> Any:
-            self.jobs -= 1
-            return outcome
+class _Use:
+    """One query's claim to a point, which the query owns. `point` is None while it waits."""
 
-        return job.addBoth(ended)
+    def __init__(self, user: str, key: str, target: str, on_close: Callable[[_Use], None]) -> None:
+        self.user = user
+        self.key = key
+        self.target = target
+        self.point: _PointInTime | None = None
+        self.admitted: Deferred[None] = Deferred()
+        self._on_close: Callable[[_Use], None] | None = on_close
+
+    def close(self) -> None:
+        on_close, self._on_close = self._on_close, None
+        if on_close is not None:
+            on_close(self)
 
 
 class TimeTravelCache:
@@ -128,6 +137,7 @@ class TimeTravelCache:
         self._now_ms = now_ms
         self._numbers = itertools.count(1)
         self._open: dict[str, _PointInTime] = {}  # by the key from `_resolve`
+        self._waiting: dict[str, dict[str, dict[_Use, None]]] = {}  # by user and key, in the order of their turns
         self._slots = UserSlots(MAX_OPEN_POINTS, RESERVED_FOR_ADMIN)
 
     def data(self, run: Any, at: Any) -> ViewData:
@@ -137,27 +147,25 @@ class TimeTravelCache:
             key, target = self._resolve(target_text(at, self._now_ms(), "at"), run.data.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
-        point = self._open.get(key)
-        if point is None:
-            point = self._open_point(key, target, run.user)
-        point.used_s = self._now_s()
+        point = self._acquire(run, key, target)
         try:
             result = point.catalog.wait(self._fibers)
-        except ReqlOpFailedError:
+        except ReqlError:
             self._close(key, point)
             raise
         if point.rows is None:
             point.rows = self._rows(point, result)
-        data = ViewData(point.rows)
-        point.queries.add(data)
-        return data
+        return ViewData(point.rows)
 
     def tick(self) -> None:
         """Closes the points that have been idle for IDLE_S, or for BUSY_S if the server needs their disk space."""
         is_short = any(point.storage for point in self._open.values()) and not spare_bytes(self._folder)
         oldest_s = self._now_s() - (BUSY_S if is_short else IDLE_S)
-        for key in [key for key, point in self._open.items() if point.used_s < oldest_s and not point.jobs]:
+        for key in [
+            key for key, point in self._open.items() if point.used_s < oldest_s and not point.is_in_use(oldest_s)
+        ]:
             self._close(key, self._open[key])
+        self._admit()
 
     def evict_all(self) -> None:
         """Closes the points that may have rows. Queries that still read from them fail."""
@@ -195,26 +203,88 @@ class TimeTravelCache:
                     return key, target
         return target, target
 
-    def _open_point(self, key: str, target: str, user: str) -> _PointInTime:
-        held = self._slots.held
-        if not self._slots.can_acquire(user):
-            quiet_s = self._now_s() - BUSY_S
-            idle = [
-                key
-                for key, point in self._open.items()
-                if not point.is_in_use(quiet_s) and held[point.user] >= held[user]  # spare users who hold fewer
-            ]
-            idlest = min(idle, key=lambda name: self._open[name].used_s, default=None)
-            if idlest is None:
-                raise ReqlResourceLimitError(
-                    f"{len(self._open)} points in time are being read, {held[user]} of them by the user `{user}`; "
-                    "try again soon."
-                )
+    def _acquire(self, run: Any, key: str, target: str) -> _PointInTime:
+        """Returns the point for a key, after waiting for a slot if necessary. It is in use until the query ends."""
+        use = _Use(run.user, key, target, self._release)
+        run.own(use)
+        with self._history.queue.counting(use.user):
+            if key in self._open:
+                self._enter(use)
+            else:
+                self._waiting.setdefault(use.user, {}).setdefault(key, {})[use] = None
+                self._admit()
+                self._fibers.wait(use.admitted)
+        assert use.point is not None
+        return use.point
+
+    def _enter(self, use: _Use) -> None:
+        use.point = point = self._open[use.key]
+        point.queries += 1
+        point.used_s, point.reader = self._now_s(), use.user
+
+    def _release(self, use: _Use) -> None:
+        if use.point is not None:
+            use.point.queries -= 1
+            use.point = None
+            self._admit()
+        elif use in (keys := self._waiting.get(use.user, {})).get(use.key, ()):
+            del keys[use.key][use]
+            if not keys[use.key]:
+                del keys[use.key]
+            if not keys:
+                del self._waiting[use.user]
+
+    def _admit(self) -> None:
+        """Opens points for waiting queries while there is room. Users take turns, and those of one key go together."""
+        admitted: list[_Use] = []
+        while (user := next(filter(self._make_room, self._waiting), None)) is not None:
+            keys = self._waiting.pop(user)
+            uses = list(keys.pop(next(iter(keys))))
+            if keys:
+                self._waiting[user] = keys
+            if uses[0].key not in self._open:
+                self._open_point(uses[0])
+            for use in uses:
+                self._enter(use)
+            admitted += uses
+        for use in admitted:  # last, since a query may continue at once
+            if not use.admitted.called:
+                use.admitted.callback(None)
+
+    def _make_room(self, user: str) -> bool:
+        """Returns whether the user's first waiting query may proceed. Evicts a point for that if necessary."""
+        if next(iter(self._waiting[user])) in self._open or self._slots.can_acquire(user):
+            return True
+        held, quiet_s = self._slots.held, self._now_s() - BUSY_S
+        idle = [
+            key
+            for key, point in self._open.items()
+            if not point.is_in_use(quiet_s) and held[point.user] >= held[user]  # spare users who hold fewer
+        ]
+        if idle:
+            idlest = min(idle, key=lambda key: self._open[key].used_s)
             self._close(idlest, self._open[idlest])
-        self._slots.acquire(user)
-        point = self._open[key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", user)
-        point.catalog = SharedResult(point.track(self._history.run(ReadCatalog(to=target), target)))
-        return point
+        return bool(idle)
+
+    def _open_point(self, use: _Use) -> None:
+        self._slots.acquire(use.user)
+        point = self._open[use.key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", use.user)
+        job = self._history.run(ReadCatalog(to=use.target), use.target, user=use.user)
+        point.catalog = SharedResult(self._track(point, job))
+
+    def _track(self, point: _PointInTime, job: Deferred[Any], *, is_lookup: bool = False) -> Deferred[Any]:
+        """Keeps a point from being evicted until a job has ended, and its queries have had time to continue."""
+
+        def count(change: int, outcome: Any = None) -> Any:
+            if is_lookup:
+                point.lookups += change
+            else:
+                point.jobs += change
+            point.used_s = self._now_s()
+            return outcome
+
+        count(1)
+        return job.addBoth(partial(count, -1))
 
     def _rows(self, point: _PointInTime, result: PastCatalog) -> PointInTimeRows:
         catalog = Catalog()
@@ -231,13 +301,13 @@ class TimeTravelCache:
             point.used_s = self._now_s()
 
         def add_table(table_id: int) -> Deferred[Any]:
-            job = point.track(Deferred.fromCoroutine(self._add_table(point, rows, table_id)))
+            job = self._track(point, Deferred.fromCoroutine(self._add_table(point, rows, table_id)))
             point.jobs_by_table[table_id] = shared = SharedResult(job)
             return shared.result()
 
         def find(table_id: int, keys: list[bytes]) -> Deferred[list[bytes | None]]:
             request = FindRows(to=f"index:{log_index}", table_id=table_id, keys=keys)
-            return self._history.run(request, request.to)
+            return self._track(point, self._history.run(request, request.to, user=point.reader), is_lookup=True)
 
         lookups = RowLookups(find, result.rebuild_costs)
         rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, lookups, on_read)
@@ -250,7 +320,7 @@ class TimeTravelCache:
             storage = None if previous is not None else await self._link_other_point(point, table_id, folder)
             if storage is None:
                 request = RebuildTable(to=to, table_id=table_id, folder=folder, previous=previous)
-                storage = await self._history.run(request, to)
+                storage = await self._history.run(request, to, user=point.reader)
             if not rows.is_closed:
                 rows.switch(await self._in_thread(open_storage, folder, rows.catalog), storage.table_ids)
                 point.storage = storage

@@ -22,6 +22,7 @@ from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.log_jobs import CopyLog, LogBlock
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.origin import SERVER_USER
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.env import RetainedLog
 from rewinddb.reql.feeds.positions import refusal
@@ -110,7 +111,7 @@ class InheritedEntries:
         last = copy.first_index - 1
         request = CopyLog(first_index=log_index, last_index=last, file=copy.file, max_bytes=self._max_bytes)
         try:
-            copied = await self._history.run(request)
+            copied = await self._history.run(request, user=SERVER_USER)  # for all subscribers
             copy.blocks, copy.is_exhausted = copied.blocks + copy.blocks, copied.is_exhausted
         finally:
             if copy is not self._copy:

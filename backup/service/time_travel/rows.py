@@ -65,10 +65,14 @@ class SharedResult:
 
     def wait(self, fibers: Fibers) -> Any:
         """Waits for the result in a fiber. Raises ReqlOpFailedError if the work failed."""
-        try:
-            return fibers.wait(self.result())
-        except RewindError as error:
-            raise ReqlOpFailedError(str(error)) from error
+        return _wait(fibers, self.result())
+
+
+def _wait(fibers: Fibers, work: Deferred[Any]) -> Any:
+    try:
+        return fibers.wait(work)
+    except RewindError as error:
+        raise ReqlOpFailedError(str(error)) from error
 
 
 def open_storage(folder: Path, catalog: Catalog) -> StoreView:
@@ -143,9 +147,7 @@ class PointInTimeRows:
         if missing := set(keys) - found.keys():
             if not self._lookups.try_charge(table_id, len(missing)) and (view := self._table_if_it_fits(table_id)):
                 return view.get_many(table_id, keys)
-            found |= SharedResult(Deferred.fromCoroutine(self._lookups.find(table_id, list(missing)))).wait(
-                self._fibers
-            )
+            found |= _wait(self._fibers, Deferred.fromCoroutine(self._lookups.find(table_id, list(missing))))
             self._check_open()  # an erasure may have closed it, and the job may have read the erased rows before
         return [found[key] for key in keys]
 

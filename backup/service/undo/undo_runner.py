@@ -207,7 +207,7 @@ class UndoRunner:
         if found.older is UNSET or not self._history.has_available_vault():
             return found
         job.row = replace(job.row, phase=PHASES["similar"])
-        search, on_cancel = self._history.run(found.older), job.on_cancel
+        search, on_cancel = self._history.run(found.older, user=None), job.on_cancel
         self._ports.launcher.call_later(MAX_VAULT_SEARCH_S, search.cancel)
         try:
             return replace(found, before=(await job.wait_for(search)).followed_by(found.before))

@@ -74,7 +74,7 @@ def test_cancelled_work_does_not_start(reactor, release):
     cancelled.addErrback(lambda _: None).cancel()
     release.set()
     assert reactor.outcome(last) == 5
-    assert calls == ["on_cancel"]
+    assert calls == []
     threads.close()
 
 

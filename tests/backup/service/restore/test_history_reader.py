@@ -68,13 +68,13 @@ class Server:
         return RetainedHistory(1, ((0, 0),), Path("/kept"), self.checkpoints)
 
     def versions(self):
-        return self.reader.run(FindVersions(table="a.b", key=1))
+        return self.reader.run(FindVersions(table="a.b", key=1), user="ann")
 
     def diff(self, second="latest"):
-        return self.reader.run(DiffTargets(first="index:1", second=second), "index:1", second)
+        return self.reader.run(DiffTargets(first="index:1", second=second), "index:1", second, user="ann")
 
     def catalog_at(self, target):
-        return self.reader.run(ReadCatalog(to=target), target)
+        return self.reader.run(ReadCatalog(to=target), target, user=None)
 
     def seconds(self):
         return self.now_s

@@ -1,5 +1,7 @@
 """The cache of open points in time: sharing, limits and eviction."""
 
+import weakref
+
 import pytest
 from msgspec.structs import replace
 from twisted.internet.defer import Deferred, fail, maybeDeferred, succeed
@@ -15,9 +17,10 @@ from rewinddb.backup.service.time_travel.rebuild_jobs import (
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import PUT_ROW, Kind, encode
-from rewinddb.model.errors import NoScratchSpace, ReqlOpFailedError, ReqlResourceLimitError, RewindError
+from rewinddb.model.errors import NoScratchSpace, ReqlOpFailedError, RewindError
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.launcher import WorkerFailed
+from rewinddb.server.jobs.worker_queue import WorkerQueue
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
@@ -56,6 +59,12 @@ class Query:
         self.user = user
         self.data = self
         self.prepared = []
+        self.resources = []
+        self.own = self.resources.append
+
+    def end(self):
+        for resource in self.resources:
+            resource.close()
 
     def prepare_read(self, mode):
         self.prepared.append(mode)
@@ -70,11 +79,12 @@ class Past:
         self.error = None
         self.rebuild_costs = {}
         self.has_room = True
+        self.queue = WorkerQueue()
 
     async def wait_until_readable(self, log_index):
         pass
 
-    def run(self, request, *targets):
+    def run(self, request, *targets, user):
         self.requests.append(request)
         if self.error:
             return Deferred().addErrback(lambda _: None) if self.held else self._failed()
@@ -120,7 +130,15 @@ class Bench:
         )
 
     def data(self, at, user="ann"):
-        return self.cache.data(Query(user), at)
+        """Starts a query, which ends when its data is dropped. Raises TimeoutError if it has to wait."""
+        query = Query(user)
+        try:
+            data = self.cache.data(query, at)
+        except Exception:
+            query.end()
+            raise
+        weakref.finalize(data, query.end)
+        return data
 
 
 @pytest.fixture
@@ -218,7 +236,7 @@ def test_least_recently_read_point_is_evicted(bench):
     for number in range(OF_ONE_USER):
         opened.append(bench.data(f"index:{number}"))
         bench.now_s += 0.1
-    with pytest.raises(ReqlResourceLimitError):
+    with pytest.raises(TimeoutError):
         bench.data("index:99")
     bench.now_s = BUSY_S + 0.15
     opened[0].get(7, b"a")
@@ -237,15 +255,15 @@ def test_finished_query_does_not_prevent_eviction(bench):
     assert first.get(7, b"a") == b"1"
 
 
-def test_point_awaited_by_query_is_not_evicted(bench):
+def test_point_is_not_evicted_while_its_catalog_is_read(bench):
     opened = [bench.data(f"index:{number}") for number in range(OF_ONE_USER - 1)]
     bench.past.held = []
     with pytest.raises(TimeoutError):
         bench.data("index:50")
-    bench.past.held.pop().callback(catalog_at(5))
     bench.past.held = None
-    with pytest.raises(ReqlResourceLimitError):
+    with pytest.raises(TimeoutError):
         bench.data("index:99")
+    assert len(bench.past.requests) == OF_ONE_USER  # the query that gave up has left the queue
     del opened[3]
     bench.data("index:99")
     assert bench.removed == ["past-4"]
@@ -253,7 +271,7 @@ def test_point_awaited_by_query_is_not_evicted(bench):
 
 def test_one_user_cannot_starve_others(bench):
     queries = [bench.data(f"index:{number}", "greedy") for number in range(OF_ONE_USER)]
-    with pytest.raises(ReqlResourceLimitError, match="8 of them by the user `greedy`"):
+    with pytest.raises(TimeoutError):
         bench.data("index:99", "greedy")
     others = [bench.data("index:100", "ann"), *(bench.data(f"index:{at}", "admin") for at in (101, 102))]
     assert len(bench.cache._open) == len([*queries, *others]) == 11 < MAX_OPEN_POINTS
@@ -276,6 +294,7 @@ def test_point_with_running_job_stays_open(bench):
     assert bench.removed == [f"past-{number}" for number in range(2, OF_ONE_USER + 1)]
     [table] = bench.past.held
     table.errback(RewindError("It is damaged."))
+    bench.now_s += IDLE_S + 1
     bench.cache.tick()
     assert bench.removed[-1] == "past-1"
 
@@ -372,9 +391,9 @@ def test_concurrent_reads_share_one_rebuild(bench):
 def test_idle_time_starts_after_rebuild(bench, monkeypatch):
     data, run_job = bench.data("index:5"), bench.past.run
 
-    def slowly(request, *targets):
+    def slowly(request, *targets, user):
         bench.now_s += IDLE_S + 1
-        return run_job(request)
+        return run_job(request, user=user)
 
     monkeypatch.setattr(bench.past, "run", slowly)
     data.get(7, b"a")
@@ -385,10 +404,10 @@ def test_idle_time_starts_after_rebuild(bench, monkeypatch):
 def test_point_waits_for_the_rebuild_of_another_with_the_same_table(bench, monkeypatch):
     run_job, held = bench.past.run, Deferred()
 
-    def run(request, *targets):
+    def run(request, *targets, user):
         if isinstance(request, ReadCatalog):
-            return run_job(request).addCallback(lambda found: replace(found, unchanged_since={7: 1}))
-        return held.addCallback(lambda _: run_job(request))
+            return run_job(request, user=user).addCallback(lambda found: replace(found, unchanged_since={7: 1}))
+        return held.addCallback(lambda _: run_job(request, user=user))
 
     monkeypatch.setattr(bench.past, "run", run)
     points = [bench.data("index:5"), bench.data("index:6")]
