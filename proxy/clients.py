@@ -184,6 +184,7 @@ class Clients:
         self.write_batch = WriteBatch()
         self.scheduler = ConnectionScheduler(timers, fibers.seconds)
         self.login_scheduler = ConnectionScheduler(timers, fibers.seconds)  # so that logins never wait for queries
+        self.tls_scheduler = ConnectionScheduler(timers, fibers.seconds)  # the first step of each TLS handshake
 
     def set_server(self, server_id: str, server_name: str) -> None:
         """Sets the SERVER_INFO response. Call it again when the server is renamed."""

@@ -43,6 +43,12 @@ class ConnectionScheduler:
             self._is_reset_scheduled = True
             self._timers.callLater(0, self._reset_budget)
 
+    def run(self, work: Callable[[], None]) -> None:
+        """Calls `work`, and charges its time."""
+        start_s = self._seconds()
+        work()
+        self.charge(self._seconds() - start_s)
+
     def _reset_budget(self) -> None:
         self._is_reset_scheduled = False
         self._used_s = 0.0

@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import socket
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from twisted.internet import defer
@@ -19,6 +20,7 @@ from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.tls_signs import tls_reasons
 from rewinddb.proxy.acceptor import Acceptor
 from rewinddb.proxy.connection import Connection
+from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.proxy.tls_transport import Certificate, TlsTransport
 from rewinddb.proxy.tunnel import open_tunnel
@@ -117,9 +119,35 @@ class DriverListener:
 
 
 class DriverTls(TlsTransport):
-    """The TLS of a driver connection, which stays in this process even if another one serves the queries."""
+    """The TLS of a driver connection, which stays in this process even if another one serves the queries.
 
-    __slots__ = ()
+    A handshake takes a millisecond, so thousands at once would silence the leader. Its steps are therefore scheduled
+    like queries. The first has a queue of its own: in a single one, no client would finish before all had begun.
+    """
+
+    __slots__ = ("_has_begun",)
+
+    def __init__(self, protocol: Connection, certificate: Certificate) -> None:
+        super().__init__(protocol, certificate)
+        self._has_begun = False
+
+    def _receive_records(self, data: bytes) -> None:
+        if self._early is None:
+            super()._receive_records(data)
+            return
+        clients = self.protocol.clients
+        scheduler = clients.login_scheduler if self._has_begun else clients.tls_scheduler
+        self._has_begun = True
+        if scheduler.is_busy:
+            self._raw.pause_reading()
+            scheduler.enqueue(partial(self._resume_handshake, scheduler, data))
+        else:
+            scheduler.run(partial(super()._receive_records, data))
+
+    def _resume_handshake(self, scheduler: ConnectionScheduler, data: bytes) -> None:
+        if not self._raw.is_closing():
+            self._raw.resume_reading()  # first, since the login may pause it again
+            scheduler.run(partial(super()._receive_records, data))
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._failure is not None:  # a driver only learns that the connection was closed
