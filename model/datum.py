@@ -41,6 +41,7 @@ from rewinddb.model.datum_types import (
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE, check_json_size
+from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
 from rewinddb.model.printing import (
     extremum_error,
     json_text,
@@ -124,14 +125,14 @@ def to_int(value: int | float) -> int:
     raise ReqlQueryLogicError(f"Number not an integer{size}: {printf_g(value)}")
 
 
-def canonical(value: Any) -> Datum:
+def canonical(value: Any, pace: MaybeYield = never_yield) -> Datum:
     """Converts parsed JSON to a canonical datum, modifying containers in place. Literals are allowed anywhere.
 
     Raises ReqlQueryLogicError for numbers outside the range of a double and for invalid pseudo-types.
     """
     kind = type(value)
     if kind is dict:
-        for key, item in value.items():
+        for key, item in value.items() if len(value) < MIN_STEPWISE_ITEMS else stepwise(value.items(), pace):
             kind = type(item)
             if kind is str:
                 continue
@@ -142,10 +143,10 @@ def canonical(value: Any) -> Datum:
                 if item.is_integer() or item - item != 0:
                     value[key] = number(item)
             elif kind is dict or kind is list:
-                value[key] = canonical(item)
+                value[key] = canonical(item, pace)
         return checked_object(value, literal_ok=True) if PTYPE_KEY in value else value
     if kind is list:
-        for position, item in enumerate(value):
+        for position, item in enumerate(stepwise(value, pace)):
             kind = type(item)
             if kind is str:
                 continue
@@ -156,7 +157,7 @@ def canonical(value: Any) -> Datum:
                 if item.is_integer() or item - item != 0:
                     value[position] = number(item)
             elif kind is dict or kind is list:
-                value[position] = canonical(item)
+                value[position] = canonical(item, pace)
         return value
     return number(value) if kind is int or kind is float else value
 
@@ -200,7 +201,7 @@ def _refuse(value: Any) -> Any:
 _text: Final = msgspec.json.Encoder().encode  # same output as orjson, and four times as fast for strings with quotes
 
 
-def dumps(datum: Datum) -> bytes:
+def dumps(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
     """Encodes JSON with sorted keys, as sent to drivers and stored in rows. The text has no spare capacity.
 
     Extrema raise ReqlQueryLogicError, more than 1024 levels ReqlResourceLimitError.
@@ -208,11 +209,11 @@ def dumps(datum: Datum) -> bytes:
     if datum.__class__ is str:
         return _text(datum)
     if CHECK_JSON_SIZE.get():
-        check_json_size(datum)
+        check_json_size(datum, pace)
     try:
         return compact_copy(orjson.dumps(datum, option=orjson.OPT_SORT_KEYS))
     except TypeError:
-        _find_extremum(datum)
+        _find_extremum(datum, pace)
         # orjson stops at 254 levels; the standard library is slower but goes deeper.
         text = json.dumps(datum, sort_keys=True, separators=(",", ":"), ensure_ascii=False).encode()
     try:
@@ -222,15 +223,15 @@ def dumps(datum: Datum) -> bytes:
     return text
 
 
-def _find_extremum(datum: Datum) -> None:
+def _find_extremum(datum: Datum, pace: MaybeYield) -> None:
     if type(datum) is Extremum:
         raise extremum_error(datum)
     if type(datum) is list:
-        for item in datum:
-            _find_extremum(item)
+        for item in stepwise(datum, pace):
+            _find_extremum(item, pace)
     elif type(datum) is dict:
-        for key in sorted(datum):
-            _find_extremum(datum[key])
+        for key in stepwise(sorted(datum), pace):
+            _find_extremum(datum[key], pace)
 
 
 loads: Final = orjson.loads  # for stored rows, which are already canonical
@@ -241,59 +242,59 @@ def parse_json(text: bytes | str) -> Datum:
     return canonical(orjson.loads(text))
 
 
-def has_literals(datum: Datum) -> bool:
+def has_literals(datum: Datum, pace: MaybeYield = never_yield) -> bool:
     """Whether a literal occurs at any depth. Only the arguments of merge and update may contain one."""
     kind = type(datum)
     if kind is dict:
         if PTYPE_KEY in datum:
             return bool(datum[PTYPE_KEY] == LITERAL)
-        for item in datum.values():
+        for item in stepwise(datum.values(), pace):
             kind = type(item)
-            if (kind is dict or kind is list) and has_literals(item):
+            if (kind is dict or kind is list) and has_literals(item, pace):
                 return True
     elif kind is list:
-        for item in datum:
+        for item in stepwise(datum, pace):
             kind = type(item)
-            if (kind is dict or kind is list) and has_literals(item):
+            if (kind is dict or kind is list) and has_literals(item, pace):
                 return True
     return False
 
 
-def drop_literals(datum: Datum) -> Datum:
+def drop_literals(datum: Datum, pace: MaybeYield = never_yield) -> Datum:
     """Replaces every literal with its value. Returns ABSENT if the datum is itself an empty literal.
 
     The argument is not modified, and is returned as it is if it has no literals.
     """
-    if not has_literals(datum):
+    if not has_literals(datum, pace):
         return datum
     if type(datum) is list:
-        items = [drop_literals(item) for item in datum]
+        items = [drop_literals(item, pace) for item in stepwise(datum, pace)]
         return [item for item in items if item is not ABSENT]
     if datum.get(PTYPE_KEY) == LITERAL:
         return datum.get("value", ABSENT)
-    dropped = {key: drop_literals(item) for key, item in datum.items()}
-    return checked_object({key: item for key, item in dropped.items() if item is not ABSENT})
+    dropped = {key: drop_literals(item, pace) for key, item in stepwise(datum.items(), pace)}
+    return checked_object({key: item for key, item in stepwise(dropped.items(), pace) if item is not ABSENT})
 
 
-def merge(left: Datum, right: Datum) -> Datum:
+def merge(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> Datum:
     """Recursively merges `right` into `left`. Literals in `right` replace the value instead of merging.
 
     Neither argument is changed. ABSENT if `right` is a literal without a value and there is nothing to merge into.
     """
     if type(left) is not dict or type(right) is not dict:
-        return drop_literals(right)
+        return drop_literals(right, pace)
     if (PTYPE_KEY in left or PTYPE_KEY in right) and not (is_object(left) and is_object(right)):
-        return drop_literals(right)
+        return drop_literals(right, pace)
     merged = {**left, **right}
-    deep = [key for key, item in right.items() if type(item) is dict or type(item) is list]
+    deep = [key for key, item in stepwise(right.items(), pace) if type(item) is dict or type(item) is list]
     if len(deep) > 1:
         deep.sort()  # so that an error names the first offending field in key order
-    for key in deep:
+    for key in stepwise(deep, pace):
         item = right[key]
         if type(item) is dict and key in left and item.get(PTYPE_KEY) != LITERAL and is_object(item):
-            merged[key] = merge(left[key], item)
-        elif has_literals(item):
-            value = drop_literals(item)
+            merged[key] = merge(left[key], item, pace)
+        elif has_literals(item, pace):
+            value = drop_literals(item, pace)
             if value is ABSENT:
                 del merged[key]
             else:
@@ -307,11 +308,11 @@ def check_mergeable(layer: Datum) -> None:
         raise ReqlQueryLogicError(f"Cannot merge objects of type `{type_name(layer)}`.")
 
 
-def merge_plain(left: Datum, right: Datum) -> Datum:
+def merge_plain(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> Datum:
     """Fast path of `merge` for a `right` without literals. Recurses only into fields that both have."""
     if type(left) is not dict or type(right) is not dict or PTYPE_KEY in left or PTYPE_KEY in right:
-        return merge(left, right)
+        return merge(left, right, pace)
     merged = {**left, **right}
-    for key in sorted(key for key in left if type(right.get(key)) is dict):
-        merged[key] = merge(left[key], right[key])
+    for key in stepwise(sorted(key for key in stepwise(left, pace) if type(right.get(key)) is dict), pace):
+        merged[key] = merge(left[key], right[key], pace)
     return merged

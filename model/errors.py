@@ -20,6 +20,7 @@ messages and the path (backtrace) of the failing term. `RewindError` and its sub
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import ClassVar, Final
 
 Frame = int | str
@@ -61,6 +62,10 @@ class ReqlError(Exception):
         self.message = message
         self.path = path
         self.at = at
+
+    def format_message(self, pace: Callable[[], object]) -> str:
+        """Returns `message`. An error that prints rows only on demand does so now, with this yield point."""
+        return self.message
 
     def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlError:
         """An error of the same class with a new message and location."""

@@ -9,11 +9,11 @@ The check takes time proportional to the datum's memory, not to its text.
 from __future__ import annotations
 
 from contextvars import ContextVar
-from itertools import chain
 from typing import Final
 
 from rewinddb.model.datum_types import Datum
 from rewinddb.model.errors import ReqlResourceLimitError
+from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
 
 MAX_TEXT_BYTES: Final = 128 << 20
 """The limit for one datum, equal to that for a query."""
@@ -25,40 +25,44 @@ CHECK_JSON_SIZE: Final[ContextVar[bool]] = ContextVar("careful", default=False)
 """Whether the running query has functions, and so may produce shared substructures."""
 
 
-def check_json_size(datum: Datum) -> None:
+def check_json_size(datum: Datum, pace: MaybeYield = never_yield) -> None:
     """Raises ReqlResourceLimitError for a datum whose text would be too long."""
-    if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(datum, MAX_TEXT_BYTES):
-        check_size(_size(datum, {}))
+    if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(datum, MAX_TEXT_BYTES, pace):
+        check_size(_size(datum, {}, pace))
 
 
-def can_be_shown(datum: Datum) -> bool:
+def can_be_shown(datum: Datum, pace: MaybeYield = never_yield) -> bool:
     """Whether the text is short enough for a message."""
     if datum.__class__ is str:
         return len(datum) <= MAX_SHOWN_BYTES
     if datum.__class__ is not list and datum.__class__ is not dict:
         return True
-    return _is_flat(datum, MAX_SHOWN_BYTES) and (
-        _is_small(datum, MAX_SHOWN_BYTES) or _size(datum, {}) <= MAX_SHOWN_BYTES
+    return _is_flat(datum, MAX_SHOWN_BYTES, pace) and (
+        _is_small(datum, MAX_SHOWN_BYTES, pace) or _size(datum, {}, pace) <= MAX_SHOWN_BYTES
     )
 
 
-def _is_flat(datum: Datum, max_bytes: int) -> bool:
+def _is_flat(datum: Datum, max_bytes: int, pace: MaybeYield) -> bool:
     """Whether the total indentation of the pretty-printed text is at most `max_bytes`."""
     size = depth = 0
     level = [datum]
-    while level and size <= max_bytes:
+    while level:
         depth += 1
         size += depth * sum(map(len, level))
-        items = chain.from_iterable(
-            container.values() if container.__class__ is dict else container for container in level
-        )
-        level = [item for item in items if item.__class__ is dict or item.__class__ is list]
-    return size <= max_bytes
+        if size > max_bytes:
+            return False
+        level = [
+            item
+            for container in stepwise(level, pace)
+            for item in stepwise(container.values() if container.__class__ is dict else container, pace)
+            if item.__class__ is dict or item.__class__ is list
+        ]
+    return True
 
 
-def min_json_size(datum: list[Datum] | dict[str, Datum]) -> int:
+def min_json_size(datum: list[Datum] | dict[str, Datum], pace: MaybeYield = never_yield) -> int:
     """A lower bound on the JSON size; at least half of it if the contents are mostly strings."""
-    return _size(datum, {})
+    return _size(datum, {}, pace)
 
 
 def check_size(size: int) -> None:
@@ -71,7 +75,7 @@ MAX_QUICK_CONTAINERS: Final = 2000
 """Up to this many arrays and objects, visiting shared ones repeatedly is faster than memoizing them."""
 
 
-def _is_small(datum: Datum, max_bytes: int) -> bool:
+def _is_small(datum: Datum, max_bytes: int, pace: MaybeYield) -> bool:
     """Whether the text is certainly shorter than `max_bytes`. False if that cannot be decided quickly."""
     waiting = [datum]
     size = 0
@@ -79,7 +83,7 @@ def _is_small(datum: Datum, max_bytes: int) -> bool:
         if container.__class__ is dict:
             size += len("".join(container))
             container = container.values()
-        for item in container:
+        for item in container if len(container) < MIN_STEPWISE_ITEMS else stepwise(container, pace):
             kind = item.__class__
             if kind is str:
                 size += len(item)
@@ -90,7 +94,7 @@ def _is_small(datum: Datum, max_bytes: int) -> bool:
     return size < max_bytes // 2
 
 
-def _size(container: Datum, known: dict[int, int]) -> int:
+def _size(container: Datum, known: dict[int, int], pace: MaybeYield) -> int:
     """A lower bound on the JSON size of an array or object. `known` memoizes sizes by object ID."""
     size = known.get(id(container))
     if size is None:
@@ -100,10 +104,10 @@ def _size(container: Datum, known: dict[int, int]) -> int:
             items = container.values()
         else:
             items = container
-        for item in items:
+        for item in stepwise(items, pace):
             if item.__class__ is str:
                 size += len(item)
             elif item.__class__ is list or item.__class__ is dict:
-                size += _size(item, known)
+                size += _size(item, known, pace)
         known[id(container)] = size
     return size

@@ -32,6 +32,7 @@ from rewinddb.model.datum_types import (
     type_name,
 )
 from rewinddb.model.errors import Corrupt, ReqlError, ReqlQueryLogicError
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.printing import print_datum, printf_g, quoted_bytes, trunc_print
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.pseudo_time import make_time
@@ -77,7 +78,7 @@ def _unescape(raw: bytes) -> bytes:
     return raw
 
 
-def _encode(datum: Datum) -> bytes:
+def _encode(datum: Datum, pace: MaybeYield) -> bytes:
     """Encodes a key, including extrema. The caller must have rejected null and plain objects."""
     kind = type(datum)
     if kind is str:
@@ -90,7 +91,7 @@ def _encode(datum: Datum) -> bytes:
     if kind is bool:
         return b"Bt" if datum else b"Bf"
     if kind is list:
-        return b"A" + b"".join(map(_encode, datum)) + b"\x00"
+        return b"A" + b"".join([_encode(item, pace) for item in stepwise(datum, pace)]) + b"\x00"
     if kind is Extremum:
         return b"@" if datum is MINVAL else b"["
     if datum[PTYPE_KEY] == TIME:
@@ -122,11 +123,11 @@ def _check_text(text: str) -> None:
         )
 
 
-def _check_items(items: list[Datum], extrema_ok: bool, nulls_ok: bool) -> None:
-    for item in items:
+def _check_items(items: list[Datum], extrema_ok: bool, nulls_ok: bool, pace: MaybeYield) -> None:
+    for item in stepwise(items, pace):
         kind = type(item)
         if kind is list:
-            _check_items(item, extrema_ok, nulls_ok)
+            _check_items(item, extrema_ok, nulls_ok, pace)
         elif kind is str:
             if not nulls_ok:
                 _check_text(item)
@@ -139,7 +140,7 @@ def _check_items(items: list[Datum], extrema_ok: bool, nulls_ok: bool) -> None:
             fail_typed(
                 item,
                 "Array keys can only contain numbers, strings, bools,  pseudotypes, or arrays "
-                f"(got {print_datum(item)} of type {type_name(item)}).",
+                f"(got {print_datum(item, pace)} of type {type_name(item)}).",
             )
 
 
@@ -166,10 +167,10 @@ def _rethinkdb_size(datum: Datum, before: int = 0) -> int:
     return before + 8 + len(_escape(binary_bytes(datum)))
 
 
-def _check_primary(datum: Datum) -> None:
+def _check_primary(datum: Datum, pace: MaybeYield) -> None:
     kind = type(datum)
     if kind is list:
-        _check_items(datum, extrema_ok=True, nulls_ok=False)
+        _check_items(datum, extrema_ok=True, nulls_ok=False, pace=pace)
     elif kind is str:
         _check_text(datum)
     elif kind is dict and PTYPE_KEY in datum:
@@ -182,7 +183,7 @@ def _check_primary(datum: Datum) -> None:
         )
 
 
-def primary_key_bytes(datum: Datum) -> bytes:
+def primary_key_bytes(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
     """The storage key of the row with this primary key; raises RethinkDB's errors for what cannot be one."""
     kind = type(datum)
     if kind is str:
@@ -193,21 +194,21 @@ def primary_key_bytes(datum: Datum) -> bytes:
             return b"S" + (raw if b"\x01" not in raw else _escape(raw)) + b"\x00"
     elif kind is int or kind is float:
         return b"N" + double_key(datum)
-    _check_primary(datum)
+    _check_primary(datum, pace)
     if kind is not bool and _rethinkdb_size(datum) > MAX_PRIMARY_KEY:
         raise ReqlQueryLogicError(
-            f"Primary key too long (max {MAX_PRIMARY_KEY - 1} characters): {print_datum(datum)}",
+            f"Primary key too long (max {MAX_PRIMARY_KEY - 1} characters): {print_datum(datum, pace)}",
         )
-    return _encode(datum)
+    return _encode(datum, pace)
 
 
-def index_key_bytes(datum: Datum) -> bytes:
+def index_key_bytes(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
     """The key of a secondary index entry; raises RethinkDB's errors for what cannot be indexed."""
     kind = type(datum)
     if kind is str or kind is int or kind is float:
-        return _encode(datum)
+        return _encode(datum, pace)
     if kind is list:
-        _check_items(datum, extrema_ok=False, nulls_ok=True)
+        _check_items(datum, extrema_ok=False, nulls_ok=True, pace=pace)
     elif kind is dict and PTYPE_KEY in datum:
         _check_ptype(datum)
     elif kind is dict or datum is None or kind is Extremum:
@@ -216,7 +217,7 @@ def index_key_bytes(datum: Datum) -> bytes:
             "Secondary keys must be a number, string, bool, pseudotype, or array "
             f"(got type {type_name(datum)}):\n{trunc_print(datum)}",
         )
-    return _encode(datum)
+    return _encode(datum, pace)
 
 
 def index_keys(value: Datum, multi: bool) -> list[bytes]:
@@ -233,23 +234,23 @@ def index_keys(value: Datum, multi: bool) -> list[bytes]:
 # ---- bounds
 
 
-def bound_key(datum: Datum, primary: bool) -> bytes:
+def bound_key(datum: Datum, primary: bool, pace: MaybeYield = never_yield) -> bytes:
     """Encodes a bound of `between` or a key of `get_all`. Extrema are allowed at any depth."""
     if primary:
-        _check_primary(datum)
-        return _encode(datum)
+        _check_primary(datum, pace)
+        return _encode(datum, pace)
     kind = type(datum)
     if kind is list:
-        _check_items(datum, extrema_ok=True, nulls_ok=True)
+        _check_items(datum, extrema_ok=True, nulls_ok=True, pace=pace)
     elif kind is dict and PTYPE_KEY in datum:
         _check_ptype(datum)
     elif kind is dict or datum is None:
         fail_typed(
             datum,
             "Secondary keys must be a number, string, bool, pseudotype, or array "
-            f"(got {print_datum(datum)} of type {type_name(datum)}).",
+            f"(got {print_datum(datum, pace)} of type {type_name(datum)}).",
         )
-    return _encode(datum)
+    return _encode(datum, pace)
 
 
 def after_prefix(key: bytes) -> bytes:
@@ -264,10 +265,15 @@ def prefix_range(key: bytes) -> tuple[bytes, bytes]:
 
 
 def key_range(
-    low: Datum, high: Datum, low_open: bool = False, high_open: bool = True, primary: bool = False
+    low: Datum,
+    high: Datum,
+    low_open: bool = False,
+    high_open: bool = True,
+    primary: bool = False,
+    pace: MaybeYield = never_yield,
 ) -> tuple[bytes, bytes]:
     """[low, high) of key bytes for `between`, whatever follows the keys in an index. Empty if low >= high."""
-    low_key, high_key = bound_key(low, primary), bound_key(high, primary)
+    low_key, high_key = bound_key(low, primary, pace), bound_key(high, primary, pace)
     return (after_prefix(low_key) if low_open else low_key, high_key if high_open else after_prefix(high_key))
 
 

@@ -13,6 +13,7 @@ Invariant: `compare`, `sort_key`, `hashable_key` and the key bytes of `model.key
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import repeat
 from typing import Any, Final
 
 from rewinddb.model.datum_types import BINARY, GEOMETRY, PTYPE_KEY, TIME, Datum
@@ -26,6 +27,7 @@ from rewinddb.model.keys import (
     prefix_range,
     primary_key_bytes,
 )
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_binary import binary_bytes
 
 __all__ = [
@@ -33,6 +35,7 @@ __all__ = [
     "compare",
     "equal",
     "hashable_key",
+    "hashable_keys",
     "index_key_bytes",
     "index_keys",
     "key_end",
@@ -49,7 +52,7 @@ SortKey = tuple[Any, ...]
 _ARRAY, _BOOL, _NULL, _NUMBER, _OBJECT, _BINARY, _GEOMETRY, _TIME, _STRING = range(1, 10)
 
 
-def sort_key(datum: Datum) -> SortKey:
+def sort_key(datum: Datum, pace: MaybeYield = never_yield) -> SortKey:
     """A key that Python compares as RethinkDB compares the data; hashable, equal for equal data."""
     kind = type(datum)
     if kind is str:
@@ -61,7 +64,7 @@ def sort_key(datum: Datum) -> SortKey:
     if datum is None:
         return (_NULL,)
     if kind is list:
-        return (_ARRAY, tuple([sort_key(item) for item in datum]))
+        return (_ARRAY, tuple([sort_key(item, pace) for item in stepwise(datum, pace)]))
     if kind is dict:
         name = datum.get(PTYPE_KEY)
         if name == TIME:
@@ -69,7 +72,7 @@ def sort_key(datum: Datum) -> SortKey:
         if name == BINARY:
             return (_BINARY, binary_bytes(datum))
         rank = _GEOMETRY if name == GEOMETRY else _OBJECT
-        return (rank, tuple([(key, sort_key(datum[key])) for key in sorted(datum)]))
+        return (rank, tuple([(key, sort_key(datum[key], pace)) for key in stepwise(sorted(datum), pace)]))
     return (datum.rank,)
 
 
@@ -77,46 +80,55 @@ _NUMBERS: Final = frozenset((int, float))
 _STRINGS: Final = frozenset((str,))
 
 
-def sort_keys(data: Sequence[Datum]) -> Sequence[Any]:
+def sort_keys(data: Sequence[Datum], pace: MaybeYield = never_yield) -> Sequence[Any]:
     """Sort keys for all of `data`. If all are numbers or all are strings, they are their own keys."""
     kinds = set(map(type, data))
     if kinds <= _NUMBERS or kinds <= _STRINGS:
         return data
-    return [sort_key(datum) for datum in data]
+    return [sort_key(datum, pace) for datum in stepwise(data, pace)]
 
 
-def compare(left: Datum, right: Datum) -> int:
+def compare(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> int:
     """-1, 0 or 1 as left is before, equal to or after right."""
     kind, other = type(left), type(right)
     comparable = kind in _PLAIN if kind is other else kind in _NUMBERS and other in _NUMBERS
     if kind is dict is other and left.get(PTYPE_KEY) == right.get(PTYPE_KEY) == TIME:
         left, right = left["epoch_time"], right["epoch_time"]
     elif not comparable:
-        left, right = sort_key(left), sort_key(right)
+        left, right = sort_key(left, pace), sort_key(right, pace)
     return int(left > right) - int(left < right)
 
 
 _PLAIN: Final = frozenset((int, float, str))
 
 
-def equal(left: Datum, right: Datum) -> bool:
+def equal(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> bool:
     """ReQL equality: 1 equals 1.0 and -0.0 equals 0, but 1 does not equal true."""
     kind, other = type(left), type(right)
     if kind in _PLAIN or other in _PLAIN:
         return bool(left == right) and (kind is other or (kind in _NUMBERS and other in _NUMBERS))
     if kind is not other:
         return False
+    if left is right:  # such as a field that an update has not touched
+        return True
     if kind is list:
-        return len(left) == len(right) and all(map(equal, left, right))
+        return len(left) == len(right) and all(map(equal, stepwise(left, pace), right, repeat(pace)))
     if kind is dict:
         name = left.get(PTYPE_KEY)
         if name is not None and name == right.get(PTYPE_KEY) == TIME:
             return bool(left["epoch_time"] == right["epoch_time"])
-        return left.keys() == right.keys() and all(equal(item, right[key]) for key, item in left.items())
+        return left.keys() == right.keys() and all(equal(left[key], right[key], pace) for key in stepwise(left, pace))
     return bool(left == right)
 
 
-def hashable_key(datum: Datum) -> Any:
+def hashable_key(datum: Datum, pace: MaybeYield = never_yield) -> Any:
     """A key for sets and dicts that is equal exactly for equal data. Strings and numbers are their own keys."""
     kind = type(datum)
-    return datum if kind in _PLAIN else sort_key(datum)
+    return datum if kind in _PLAIN else sort_key(datum, pace)
+
+
+def hashable_keys(data: Sequence[Datum], pace: MaybeYield) -> Sequence[Any]:
+    """`hashable_key` for all of `data`."""
+    if _PLAIN.issuperset(map(type, data)):
+        return data
+    return [hashable_key(datum, pace) for datum in stepwise(data, pace)]

@@ -258,6 +258,15 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.abort()
         super().revoke()
 
+    def queued_bytes(self) -> int:
+        """See `ClientQueue`. Only a client that has stopped reading has more than the high-water mark."""
+        is_blocked = self.session is not None and self.session.is_blocked and not self._is_lost
+        return int(self._wire.get_write_buffer_size()) if is_blocked else 0
+
+    def overflow(self) -> None:
+        log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
+        self._wire.abort()
+
     # -- handshake ------------------------------------------------------------------------------------------------
 
     def _make_handshake(self, is_upstream_user: Callable[[str], bool]) -> Handshake:
@@ -497,8 +506,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.write(data)
         assert self.session is not None
         if self.session.is_blocked and self._wire.get_write_buffer_size() > self.clients.limits.write_abort_bytes:
-            log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
-            self._wire.abort()
+            self.overflow()
 
     def _send_body(self, token: int, body: bytes) -> None:
         if len(body) >= _MIN_SHARED_BODY_BYTES:

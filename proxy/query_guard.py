@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import FrameType
 from typing import Any, Final, Protocol
 from weakref import WeakSet
@@ -21,8 +21,9 @@ from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitErr
 from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
+from rewinddb.proxy.memory_relief import HEADROOM_SHARE, overflow_largest
 from rewinddb.reql import feeds
-from rewinddb.reql.context.responses import QueryAborted
+from rewinddb.reql.context.responses import ClientQueue, QueryAborted
 from rewinddb.reql.execution import evaluator
 from rewinddb.reql.feeds import cursor
 from rewinddb.reql.terms import live
@@ -64,6 +65,7 @@ class QueryGuard:
         on_long_step: Called, possibly repeatedly, with an item that blocks the reactor for over `LONG_STEP_S`.
         has_written: Returns whether a fiber's query has written anything so far.
         release_memory: Returns the heap's free pages to the system.
+        queues: Lists what waits for clients. These overflow before a query that is smaller is aborted.
     """
 
     def __init__(
@@ -75,6 +77,7 @@ class QueryGuard:
         on_long_step: Callable[[Any], object] = lambda item: None,
         has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None,
         release_memory: Callable[[], object] = lambda: None,
+        queues: Callable[[], Iterable[ClientQueue]] | None = None,
     ) -> None:
         self._pool = pool
         self._memory = memory
@@ -83,6 +86,9 @@ class QueryGuard:
         self._on_long_step = on_long_step
         self._has_written = has_written
         self._release_memory = release_memory
+        self._queues = queues
+        self._is_relieving = False
+        self._relieved_at = 0  # the usage after queues were last examined, while it is above the limit
         self._victim: tuple[Fiber, Any] | None = None  # the last aborted fiber and its item, until that has ended
         self._used = memory.used_bytes()
         self._tolerated = 0  # usage above the limit that is tolerated, since it may already have been freed
@@ -103,14 +109,41 @@ class QueryGuard:
                 self._on_long_step(fiber.item)
         limit = min(self._memory.max_bytes, used + self._memory.container_spare_bytes())
         if used > max(limit, self._tolerated):
-            self._free_memory(fiber, frame, used, limit)
+            if not self._waits_for_relief(used, limit):
+                self._free_memory(fiber, frame, used, limit)
         elif used <= limit:
-            self._tolerated = 0
+            self._tolerated = self._relieved_at = 0
         if fiber is not None and self._thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
             name = self._describe(fiber.item)
             if name is not None:
                 log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
                 raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
+
+    def _waits_for_relief(self, used: int, limit: int) -> bool:
+        """Has the queues examined, outside the signal handler. Returns whether the abort of a query may wait."""
+        if self._queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
+            self._is_relieving = True
+            self._pool.timers.callLater(0, self._start_relief, limit)
+        return self._is_relieving and self._largest_query() < limit // HEADROOM_SHARE
+
+    def _start_relief(self, limit: int) -> None:
+        def relieve() -> None:
+            assert self._queues is not None
+            try:
+                excess = self._memory.used_bytes() - limit
+                if overflow_largest(self._queues(), excess, limit, self._largest_query, self._pool.maybe_yield):
+                    self._release_memory()
+                    for fiber in self._seen:  # what they had allocated was in the queues
+                        fiber.allocated_bytes = 0
+                    self._tolerated = self._memory.used_bytes() + MIN_VICTIM_BYTES
+            finally:
+                self._is_relieving = False
+                self._used = self._relieved_at = self._memory.used_bytes()
+
+        self._pool.run_task(relieve).addErrback(lambda failure: log.error("cannot free memory: %s", failure))
+
+    def _largest_query(self) -> int:
+        return max((fiber.allocated_bytes for fiber in self._seen), default=0)
 
     def _release_after_abort(self) -> None:
         """Otherwise each retry of the query would refill the heap unnoticed, and be aborted above the last one."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import json
 import re
-from collections.abc import Callable
 from functools import cache
 from typing import Any, Final, NoReturn
 
@@ -19,6 +18,7 @@ import orjson
 from rewinddb.model.datum import canonical
 from rewinddb.model.datum_types import Datum
 from rewinddb.model.errors import ReqlQueryLogicError
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.printing import print_datum
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -66,40 +66,39 @@ class BadJson(ValueError):
     """The text is not JSON; the message is rapidjson's."""
 
 
-def _no_yield() -> None:
-    """The default `maybe_yield`: does nothing."""
+def parse(text: str, maybe_yield: MaybeYield = never_yield, pace: MaybeYield = never_yield) -> Datum:
+    """Parses `text` to a datum. Raises BadJson, or ReqlQueryLogicError for JSON that is not a valid datum.
 
-
-def parse(text: str, maybe_yield: Callable[[], object] = _no_yield) -> Datum:
-    """Parses `text` to a datum. Raises BadJson, or ReqlQueryLogicError for JSON that is not a valid datum."""
+    `maybe_yield` is called between chunks of a long array, and `pace` within values.
+    """
     try:
         if len(text) > CHUNK_CHARACTERS and _IS_ARRAY.match(text):
-            return _parse_long_array(text, maybe_yield)
-        return _parse_at_once(text)
+            return _parse_long_array(text, maybe_yield, pace)
+        return _parse_at_once(text, pace)
     except _JSON_ERRORS:
         _ErrorFinder(text, maybe_yield).find()
 
 
-def _parse_long_array(text: str, maybe_yield: Callable[[], object]) -> Datum:
+def _parse_long_array(text: str, maybe_yield: MaybeYield, pace: MaybeYield) -> Datum:
     """Parses a long array in chunks, yielding between them."""
     out: list[Datum] = []
     chunk: list[str] = []
     size = 0
-    for item in _items_of(text):
+    for item in stepwise(_items_of(text), pace):
         chunk.append(bytes(item).decode())
         size += len(chunk[-1])
         if size >= CHUNK_CHARACTERS:
-            out += _parse_at_once(f"[{','.join(chunk)}]")
+            out += _parse_at_once(f"[{','.join(chunk)}]", pace)
             chunk, size = [], 0
             maybe_yield()
-    return out + _parse_at_once(f"[{','.join(chunk)}]")
+    return out + _parse_at_once(f"[{','.join(chunk)}]", pace)
 
 
-def _parse_at_once(text: str) -> Datum:
+def _parse_at_once(text: str, pace: MaybeYield) -> Datum:
     value = orjson.loads(text)
-    if "{" in text and not _is_plain(text, value) and (_has_duplicate_keys(text, value) or "-0" in text):
+    if "{" in text and not _is_plain(text, value) and (_has_duplicate_keys(text, value, pace) or "-0" in text):
         value = json.loads(text, object_pairs_hook=_object, parse_int=_integer)
-    return canonical(value)
+    return canonical(value, pace)
 
 
 def _is_plain(text: str, value: Any) -> bool:
@@ -110,15 +109,21 @@ def _is_plain(text: str, value: Any) -> bool:
         return False
 
 
-def _has_duplicate_keys(text: str, value: Any) -> bool:
-    return len(_NAMES.findall(text)) != _count_keys(value)
+def _has_duplicate_keys(text: str, value: Any, pace: MaybeYield) -> bool:
+    return len(_NAMES.findall(text)) != _count_keys(value, pace)
 
 
-def _count_keys(value: Any) -> int:
+def _count_keys(value: Any, pace: MaybeYield) -> int:
     """Counts the keys in `value`. The text seems to have more if a key is repeated or a string resembles one."""
     if value.__class__ is dict:
-        return len(value) + sum(_count_keys(item) for item in value.values() if item.__class__ in _CONTAINERS)
-    return sum(map(_count_keys, value)) if value.__class__ is list else 0
+        return len(value) + sum(
+            _count_keys(item, pace) for item in stepwise(value.values(), pace) if item.__class__ in _CONTAINERS
+        )
+    return (
+        sum(_count_keys(item, pace) for item in stepwise(value, pace) if item.__class__ in _CONTAINERS)
+        if value.__class__ is list
+        else 0
+    )
 
 
 def _integer(digits: str) -> int | float:
@@ -139,7 +144,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 class _ErrorFinder:
     """Scans a text as rapidjson does, up to the first error."""
 
-    def __init__(self, text: str, maybe_yield: Callable[[], object] = _no_yield) -> None:
+    def __init__(self, text: str, maybe_yield: MaybeYield = never_yield) -> None:
         self.text = text
         self._maybe_yield = maybe_yield
         self.at = 0

@@ -12,6 +12,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_array
 from rewinddb.reql.streams.row_sources import Stream, over_groups, to_list
@@ -273,7 +274,7 @@ def _spread_runner(spec: TermSpec, arguments: list[Node], evaluate_optargs: Any,
         at = None
         try:
             converted = []
-            for position, value in enumerate(values):
+            for position, value in enumerate(stepwise(values, env.pace)):
                 at = sources[position]
                 if isinstance(value, Node):
                     value = value.run(env)

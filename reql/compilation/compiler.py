@@ -279,7 +279,7 @@ class Compiler:
         if raw.__class__ is dict:
             # With a custom array limit, each array in the object has to be checked at run time.
             is_mixed = id(raw) in self._mixed or "array_limit" in self.global_optargs
-            constant = MISSING if is_mixed else literal(raw)
+            constant = MISSING if is_mixed else literal(raw, self._maybe_yield)
             if constant is MISSING:
                 if not is_mixed:
                     self._mixed |= mixed_containers(raw, self._maybe_yield)

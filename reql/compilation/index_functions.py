@@ -31,7 +31,7 @@ from rewinddb.model.keys import index_key_bytes
 from rewinddb.model.keys import index_keys as keys_of_value
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env, World
-from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.context.no_fibers import StepLimit
 from rewinddb.reql.geo.index import index_keys_of
 from rewinddb.reql.runtime.partial_decoding import decode_all, decoder, fields_read
 from rewinddb.reql.runtime.row_code import MIN_ROWS
@@ -74,7 +74,7 @@ def compile_function(raw: Any, world: World | None = None) -> Func:
 
     compiler = Compiler()
     node = compiler.compile(raw)
-    fibers = NoFiber(_too_many_steps, MAX_YIELDS_PER_ROW)
+    fibers = StepLimit(_too_many_steps, MAX_YIELDS_PER_ROW)
     env = Env(world if world is not None else DeterministicWorld(), fibers, "admin", compiler.slot_count)  # type: ignore[arg-type]
     function = node.run(env)
     assert isinstance(function, Func)

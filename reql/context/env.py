@@ -15,10 +15,13 @@ from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.disk import Disk
+from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
+from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.context.traffic import TableCounters
 
@@ -141,6 +144,8 @@ class Data(RowReader, Protocol):
     def retained(self) -> RetainedLog:
         """Raises likewise if it has no log."""
 
+    @property
+    def reservations(self) -> RowReservations: ...
     def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
@@ -444,9 +449,11 @@ class Env:
             response = build(*arguments) if self.query is None else self._build_committed(build, arguments)
             response.rows_read, response.index_used = self.rows_read, self.index_used
             return response
-        except BaseException:
+        except BaseException as error:
             if self.call is not None:
                 self.call.note_failure(self.rows_read, self.index_used)
+            if isinstance(error, ReqlError):
+                error.format_message(self.pace)  # the sender of the response cannot yield
             raise
         finally:
             if self.resources is not None and (response is None or response.cursor is None):
@@ -485,6 +492,16 @@ class Env:
 
     def maybe_yield(self) -> None:
         self.fibers.maybe_yield()
+
+    @property
+    def pace(self) -> MaybeYield:
+        """The yield point for work within one value, such as printing it. See `model/pacing`.
+
+        Unlike `maybe_yield`, it is no step of an index function. Which rows an index has must not depend on how a
+        release divides that work.
+        """
+        fibers = self.fibers
+        return fibers.pace if isinstance(fibers, NoFiber) else fibers.maybe_yield
 
     def change_catalog(self, change: CatalogChange) -> Any:
         """See `Data.change_catalog`. The query's later terms see what its names stand for after the change."""

@@ -36,6 +36,7 @@ class ForwardingData:
         self.get_pending_many = data.get_pending_many
         self.writing = data.writing
         self.write_row = data.write_row
+        self.reservations = data.reservations
         self.confirm = data.confirm
         self.sync = data.sync
         self.run_atomically = data.run_atomically

@@ -62,6 +62,14 @@ class Cursor(Protocol):
         """Releases the stream's resources. May be called at any time between batches, and more than once."""
 
 
+class ClientQueue(Protocol):
+    """Memory that waits for a client. See `proxy/memory_relief`."""
+
+    def queued_bytes(self) -> int: ...
+    def overflow(self) -> None:
+        """Frees it. The client learns of that in its next response."""
+
+
 IsBusy = Callable[[], bool]
 WakeCallback = Callable[[], IsBusy | None]
 """Notifies a reader of changes. If the reader yields before sending them, returns a check for whether it is busy."""

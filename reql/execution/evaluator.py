@@ -9,14 +9,16 @@ from collections.abc import Callable, Hashable
 from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
+from weakref import WeakSet
 
 import orjson
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
+from rewinddb.model.pacing import MaybeYield, never_yield
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
@@ -43,6 +45,7 @@ from rewinddb.reql.execution.short_reads import NeedsFiber, read_inline, tables_
 from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.sharing import shared_parts
 from rewinddb.reql.planner.text_advice import default_db_name
+from rewinddb.reql.runtime.held_memory import estimate_bytes
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Grouped,
@@ -109,15 +112,22 @@ SINGLE_ROW_WRITE_PREFIXES: Final = (
 )
 
 
-class StreamCursor:
-    """The rest of a stream between responses. Rows that did not fit into a response wait in `_left`."""
+IDLE_CURSORS: Final[WeakSet[StreamCursor]] = WeakSet()
+"""The cursors of this process that wait for a request, whether from a driver, the console or another member."""
 
-    __slots__ = ("_env", "_left", "_limits", "_stream", "call")
+
+class StreamCursor:
+    """The rest of a stream between responses, and a `ClientQueue`.
+
+    Rows that did not fit into a response wait in `_left`.
+    """
+
+    __slots__ = ("__weakref__", "_env", "_left", "_limits", "_stream", "call")
 
     def __init__(self, env: Env, stream: Stream) -> None:
         self.call: Call | None = None  # records the later batches
         self._env = env
-        self._stream = stream
+        self._stream: Stream | None = stream  # None after an overflow
         self._limits = batch_limits(env)
         self._left: list[bytes] = []
         if stream.chunk_size is FULL_CHUNKS:
@@ -130,6 +140,7 @@ class StreamCursor:
         call = self.call
         assert call is not None
         call.resume()
+        IDLE_CURSORS.discard(self)
         try:
             response = self._env.respond(self._batch, self._limits.later)
         except (Exception, Interrupted):
@@ -139,17 +150,35 @@ class StreamCursor:
         return response
 
     def close(self) -> None:
-        self._stream.close()
+        IDLE_CURSORS.discard(self)
+        if self._stream is not None:
+            self._stream.close()
         self._env.release()
+
+    def queued_bytes(self) -> int:
+        if self not in IDLE_CURSORS:
+            return 0
+        return sum(map(len, self._left)) + estimate_bytes(self._stream, self._env.slots, self._env.params)
+
+    def overflow(self) -> None:
+        self.close()
+        env = self._env
+        self._stream, self._left, env.slots, env.params, env.stored, env.value_sets = None, [], [], (), None, None
 
     def _batch(self, limits: tuple[int, int, float]) -> Response:
         env, stream = self._env, self._stream
+        if stream is None:
+            raise ReqlResourceLimitError(
+                "The cursor was closed because the server reached its memory limit (setting `limits.memory_bytes`).  "
+                "Run the query again, and keep fewer cursors open."
+            )
         CHECK_JSON_SIZE.set(env.checks_text_size)
         batch = ResponseBatch(self._left, self._limits.min_rows, limits, env.world.seconds)
         read_all(env, stream, batch)
         items, self._left = batch.split()
         if not self._left and batch.is_last(stream):
             return Response(SEQUENCE, items, stream.notes())
+        IDLE_CURSORS.add(self)
         return Response(PARTIAL, items, stream.notes(), cursor=self)
 
 
@@ -353,7 +382,7 @@ class ReqlEvaluator:
     def _parse_and_compile(self, body: bytes, maybe_yield: Callable[[], object]) -> tuple[CompiledQuery, list[Any]]:
         """Parses a query and returns its compiled shape and literals."""
         query = parse_query(body, maybe_yield)
-        key, parameters = lift(query)
+        key, parameters = lift(query, maybe_yield if len(body) >= MAX_INLINE_QUERY_BYTES else never_yield)
         if len(body) >= LARGE_QUERY_BYTES:
             maybe_yield()
         shape = self._shapes.get(key) if key is not None else None
@@ -543,7 +572,7 @@ class ReqlEvaluator:
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""
         if value.__class__ in DATUM_TYPES or value is d.MINVAL or value is d.MAXVAL:
-            return _atom(d.dumps(value), rows_in(value))
+            return _atom(d.dumps(value, env.pace), rows_in(value))
         if value.__class__ is SingleSelection:
             text = value.text()
             return _atom(text, text != b"null")
@@ -553,7 +582,7 @@ class ReqlEvaluator:
             convert_at_path(
                 check_array_size, env, max(2, len(value.groups)) if value.groups else 0, ()
             )  # a group is a pair
-            return _atom(d.dumps(grouped_datum(value)), len(value.groups))
+            return _atom(d.dumps(grouped_datum(value, env.pace), env.pace), len(value.groups))
         if not is_sequence(value):
             raise ReqlQueryLogicError(
                 f"Query result must be of type DATUM, GROUPED_DATA, or STREAM (got {type_label(value)}).", ()
@@ -577,6 +606,6 @@ def _atom(text: bytes, rows: int) -> Response:
     return response
 
 
-def grouped_datum(grouped: Grouped) -> dict[str, Any]:
+def grouped_datum(grouped: Grouped, pace: MaybeYield) -> dict[str, Any]:
     """Converts grouped data to its wire form."""
-    return {"$reql_type$": "GROUPED_DATA", "data": [[group, value] for group, value in grouped.items()]}
+    return {"$reql_type$": "GROUPED_DATA", "data": [[group, value] for group, value in grouped.items(pace)]}

@@ -26,6 +26,7 @@ MAX_QUEUED_BYTES: Final = 256 << 20  # row bytes buffered for one feed; exceedin
 CHECKS_PER_QUEUE: Final = 32  # how often the sizes of a channel's queues are checked per MAX_QUEUED_BYTES
 CONDENSES_PER_QUEUE: Final = 4  # how often a queue is passed through its backlog per MAX_QUEUED_BYTES
 MAX_UNEXAMINED: Final = 400_000  # changes beyond its queue size that may wait for a feed's backlog
+CHANGE_BYTES: Final = 400  # the memory of a queued change besides its rows
 UNLIMITED: Final = 1 << 62
 
 
@@ -144,6 +145,19 @@ class FeedChannel:
             self.bodies.clear()
         if link.count >= self._next_check_count or link.size >= self._next_check_size:
             self._limit_queues()
+
+    def queued_bytes(self) -> int:
+        """See `ClientQueue`. The list lives from the feed that is furthest behind."""
+        backlogs = sum(feed.backlog.kept_bytes for feed in self.feeds if feed.backlog is not None)
+        return backlogs + max((feed.linked_bytes for feed in self.feeds), default=0)
+
+    def overflow(self) -> None:
+        """Drops the longer half of the queues, by size. Those that are nearly up to date are not at fault."""
+        sizes = {feed: feed.linked_bytes + (feed.backlog.kept_bytes if feed.backlog else 0) for feed in self.feeds}
+        half = max(sizes.values(), default=0) // 2
+        for feed, size in sizes.items():
+            if size > half:
+                feed.drop_queue()
 
     def _limit_queues(self) -> None:
         """Drops or condenses the queues that have grown too long, and schedules the next check."""
@@ -270,6 +284,12 @@ class Subscription:
         return self.tail.count - self.at.count - self.dropped_of_next + len(self.backlog or ())
 
     @property
+    def linked_bytes(self) -> int:
+        """The memory of the links that it keeps alive. After a failure, they include some that it will never read."""
+        tail = self.channel.tail
+        return 0 if self.at.next is None else tail.size - self.at.size + CHANGE_BYTES * (tail.count - self.at.count)
+
+    @property
     def is_overflowed(self) -> bool:
         """Whether the queue exceeds its count or size limit."""
         size = self.tail.size - self.at.size + (0 if self.backlog is None else self.backlog.kept_bytes)
@@ -330,6 +350,8 @@ class Subscription:
     def drop_queue(self) -> None:
         self._part_from_group()
         self.dropped_count += self.queued_count
+        if self._last is not None:
+            self._last = ChangeLink([], 0, 0)  # which does not lead to the channel's later changes
         self.at, self.dropped_of_next = self.tail, 0
         if self.backlog is not None:
             self.backlog.discard_kept()
@@ -434,9 +456,9 @@ class Subscription:
             try:
                 self.guard()
             except ReqlError as error:
+                self.fail(error)
                 self.drop_queue()
                 self.dropped_count = 0
-                self.fail(error)
 
     def close(self) -> None:
         if not self.closed:

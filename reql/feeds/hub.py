@@ -293,6 +293,10 @@ class FeedHub:
         """The stored tables that have feeds."""
         return self._tables.keys()
 
+    def queues(self) -> list[FeedChannel]:
+        """Returns the channels of stored tables, as `ClientQueue`s."""
+        return [channel for table in self._tables.values() for channel in table.channels()]
+
     # -- for the server
 
     @property

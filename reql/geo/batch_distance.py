@@ -89,5 +89,5 @@ def _kind(value: Any) -> Any:
 def _nearest(env: Env, point: shapes.Point, value: Any) -> geo.Position | None:
     """Returns the point of a geometry nearest to `point`, or None if that is `point` itself."""
     env.fibers.maybe_yield()
-    shape = shapes.shape_of(value)
-    return shape.position if isinstance(shape, shapes.Point) else shapes.nearest(point, shape)
+    shape = shapes.shape_of(value, env.pace)
+    return shape.position if isinstance(shape, shapes.Point) else shapes.nearest(point, shape, env.pace)

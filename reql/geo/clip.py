@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import starmap
 
+from rewinddb.model.pacing import MaybeYield, stepwise
+from rewinddb.reql.geo.edge_tree import Edge, EdgeTree
 from rewinddb.reql.geo.edges import Vector, axis_of, cross, distance2, dot, ortho, scaled_to_unit
 from rewinddb.reql.geo.s2 import s2
 
@@ -18,15 +20,30 @@ Crossing = tuple[float, Vector]
 """A boundary crossing on an edge: (fraction of the edge's length, point)."""
 
 
-def has_remaining_segment(line: Sequence[Vector], begins_inside: bool, edges: Sequence[tuple[Vector, Vector]]) -> bool:
+def have_crossing(first: Sequence[Edge], second: Sequence[Edge], pace: MaybeYield) -> bool:
+    """Whether any two edges cross or share a vertex, as S2 tests two lines."""
+    tree = EdgeTree(second, pace)
+    return any(
+        _crossing_sign(a, b, c, d) >= 0
+        for a, b in stepwise(first, pace)
+        for c, d in stepwise(tree.near(a, b, pace), pace)
+    )
+
+
+def _crossing_sign(*vertices: Vector) -> int:
+    """Positive if the edges a-b and c-d cross, and 0 if they share a vertex."""
+    return int(s2.CrossingSign(*starmap(s2.S2Point_FromRaw, vertices)))
+
+
+def has_remaining_segment(line: Sequence[Edge], begins_inside: bool, edges: Sequence[Edge], pace: MaybeYield) -> bool:
     """Whether clipping leaves any part of the line. `begins_inside`: its first vertex is in the kept region."""
-    boundary = [(*edge, s2.S2Point_FromRaw(*edge[0]), s2.S2Point_FromRaw(*edge[1])) for edge in edges]
+    boundary = EdgeTree(edges, pace)
     inside = begins_inside
-    for a, b in pairwise(line):
-        start, end = s2.S2Point_FromRaw(*a), s2.S2Point_FromRaw(*b)
+    for a, b in line:
+        pace()
         hits: list[Crossing] = []
-        for c, d, from_point, to_point in boundary:
-            sign = s2.CrossingSign(start, end, from_point, to_point)
+        for c, d in stepwise(boundary.near(a, b, pace), pace):
+            sign = _crossing_sign(a, b, c, d)
             if sign > 0:
                 hits.append(_crossing(a, b, c, d))
             elif sign == 0 and _crosses_at_vertex(a, b, c, d):

@@ -10,7 +10,9 @@ An edge may be so short that the squared length of its normal is 0. It is then t
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+
+from rewinddb.model.pacing import MaybeYield, stepwise
 
 Vector = tuple[float, float, float]
 
@@ -62,7 +64,7 @@ def _is_beside(x: Vector, a: Vector, b: Vector, axis: Vector) -> bool:
     return _turns_left(axis, a, x) and _turns_left(x, b, axis)
 
 
-def _distances(x: Vector, edges: Sequence[tuple[Vector, Vector]]) -> list[float]:
+def _distances(x: Vector, edges: Iterable[tuple[Vector, Vector]]) -> list[float]:
     """Returns the radians from x to each edge. Helpers are inlined, since this dominates polygon distances."""
     x0, x1, x2 = x
     out = []
@@ -98,8 +100,8 @@ def _nearest_of_edge(x: Vector, a: Vector, b: Vector) -> Vector:
     return a if distance2(x, a) <= distance2(x, b) else b
 
 
-def nearest_of(x: Vector, edges: Sequence[tuple[Vector, Vector]]) -> Vector:
+def nearest_of(x: Vector, edges: Sequence[tuple[Vector, Vector]], pace: MaybeYield) -> Vector:
     """The nearest point of the nearest edge; of several at the same distance, the first counts."""
-    distances = _distances(x, edges)
+    distances = _distances(x, stepwise(edges, pace))
     a, b = edges[distances.index(min(distances))]
     return _nearest_of_edge(x, a, b)

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final
 
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo import shapes
 from rewinddb.reql.geo.karney import Geodesics
@@ -70,14 +71,14 @@ def metres_in(unit: str) -> float:
     return METRES[unit]
 
 
-def distance(point: shapes.Point, other: shapes.Shape, on: Ellipsoid) -> float:
+def distance(point: shapes.Point, other: shapes.Shape, on: Ellipsoid, pace: MaybeYield) -> float:
     """Returns the metres from a point to the nearest point of a shape.
 
     As in RethinkDB, the nearest point is found on the sphere, and only the distance is measured on the ellipsoid.
     """
     if isinstance(other, shapes.Point):
         return on.distance(point.position, other.position)
-    nearest = shapes.nearest(point, other)
+    nearest = shapes.nearest(point, other, pace)
     return 0.0 if nearest is None else on.distance(point.position, nearest)
 
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlQueryLogicError
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.values import datum_of
@@ -61,13 +62,13 @@ def point_of(position: Position) -> dict[str, Any]:
     return _geometry("Point", _pair(position))
 
 
-def line_of(positions: Sequence[Position]) -> dict[str, Any]:
-    return _geometry("LineString", [_pair(position) for position in positions])
+def line_of(positions: Sequence[Position], pace: MaybeYield) -> dict[str, Any]:
+    return _geometry("LineString", [_pair(position) for position in stepwise(positions, pace)])
 
 
-def polygon_of(shell: Sequence[Position]) -> dict[str, Any]:
+def polygon_of(shell: Sequence[Position], pace: MaybeYield = never_yield) -> dict[str, Any]:
     """Builds a polygon from a line, closing it if needed."""
-    ring = [_pair(position) for position in shell]
+    ring = [_pair(position) for position in stepwise(shell, pace)]
     if ring and ring[0] != ring[-1]:
         ring.append(ring[0])
     return _geometry("Polygon", [ring])
@@ -149,8 +150,8 @@ def point_argument(datum: Any) -> Position:
     return _number(datum[0]), _number(datum[1])
 
 
-def line_positions(geometry: Any) -> list[Position]:
-    return [position(item) for item in items(expect_type(geometry, "LineString"))]
+def line_positions(geometry: Any, pace: MaybeYield) -> list[Position]:
+    return [position(item) for item in stepwise(items(expect_type(geometry, "LineString")), pace)]
 
 
 def expect_default_coordinates(geojson: Any) -> None:

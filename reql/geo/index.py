@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.geo import shapes
 from rewinddb.reql.geo.s2 import s2
 
@@ -37,10 +38,10 @@ def index_keys_of(values: Iterable[Any]) -> list[bytes]:
     ]
 
 
-def shapes_of(values: Iterable[Any]) -> list[shapes.Shape]:
+def shapes_of(values: Iterable[Any], pace: MaybeYield) -> list[shapes.Shape]:
     """The shapes among a row's indexed values, by the same rule."""
     try:
-        return [shapes.shape_of(value) for value in values if d.is_ptype(value, d.GEOMETRY)]
+        return [shapes.shape_of(value, pace) for value in values if d.is_ptype(value, d.GEOMETRY)]
     except ReqlError:
         return []
 

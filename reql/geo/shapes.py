@@ -10,8 +10,10 @@ from itertools import pairwise
 from operator import sub
 from typing import Any, Final, NoReturn
 
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.reql.geo import geometry as geo
-from rewinddb.reql.geo.clip import has_remaining_segment
+from rewinddb.reql.geo.clip import has_remaining_segment, have_crossing
+from rewinddb.reql.geo.edge_tree import Edge
 from rewinddb.reql.geo.edges import nearest_of
 from rewinddb.reql.geo.s2 import s2
 from rewinddb.reql.geo.simple_rings import SimpleRing, UnitVector, simple_ring, unit_vector
@@ -19,6 +21,7 @@ from rewinddb.reql.syntax.registry import fail
 
 TOUCH_TOLERANCE: Final = 1e-14  # points closer than this fraction of the radius may be identical
 MAX_CACHED_SHAPES: Final = 32
+MAX_S2_PAIRS: Final = 500_000  # S2 tests a line against another edge by edge, in one call
 MAX_EXACT_EDGES: Final = 1000  # with more edges, the nearest point comes from S2 and is not bit-exact
 
 
@@ -40,24 +43,20 @@ class Point:
 class Line:
     """A line of at least two vertices."""
 
-    __slots__ = ("line",)
+    __slots__ = ("line", "vertices")
 
-    def __init__(self, coordinates: Any) -> None:
+    def __init__(self, coordinates: Any, pace: MaybeYield) -> None:
         positions = geo.items(coordinates)
         if len(positions) < 2:
             fail("GeoJSON LineString must have at least two positions.")
+        self.vertices = _unit_vectors(positions, pace)
         self.line = s2.S2Polyline()
-        self.line.InitFromS2Points(
-            [s2.S2Point_FromRaw(*unit_vector(geo.checked_position(position))) for position in positions]
-        )
+        self.line.InitFromS2Points(_s2_points(self.vertices, pace))
         if not self.line.IsValid():
             fail("Invalid LineString.  Are there antipodal or duplicate vertices?")
 
-    def vertices(self) -> list[UnitVector]:
-        return [s2.S2Point_ToRaw(self.line.vertex(at)) for at in range(self.line.num_vertices())]
-
-    def edges(self) -> list[tuple[UnitVector, UnitVector]]:
-        return list(pairwise(self.vertices()))
+    def edges(self) -> list[Edge]:
+        return list(pairwise(self.vertices))
 
 
 class Polygon:
@@ -65,23 +64,24 @@ class Polygon:
 
     __slots__ = ("_outlines", "_polygon", "_shell")
 
-    def __init__(self, coordinates: Any) -> None:
+    def __init__(self, coordinates: Any, pace: MaybeYield) -> None:
         self._outlines: list[Any] | None = None
         self._shell: SimpleRing | None = None
         rings = geo.items(coordinates)
         if len(rings) != 1:
-            self._polygon = _nested_or_joined([_loop(_ring(ring)) for ring in rings])
+            self._polygon = _nested_or_joined([_loop(_ring(ring, pace), pace) for ring in stepwise(rings, pace)], pace)
             return
-        vertices = _ring(rings[0])
-        self._shell = simple_ring(vertices)
-        self._polygon = s2.S2Polygon(_loop(vertices)) if self._shell is None else None
+        vertices = _ring(rings[0], pace)
+        if len(vertices) <= MAX_EXACT_EDGES:  # the methods of a simple ring do not yield
+            self._shell = simple_ring(vertices)
+        self._polygon = s2.S2Polygon(_loop(vertices, pace)) if self._shell is None else None
 
     @property
     def polygon(self) -> Any:
         """The S2 polygon."""
         if self._polygon is None:
             assert self._shell is not None
-            self._polygon = s2.S2Polygon(_loop(self._shell.vertices))
+            self._polygon = s2.S2Polygon(_loop(self._shell.vertices, never_yield))
         return self._polygon
 
     @property
@@ -96,29 +96,31 @@ class Polygon:
         is_inside = self.surely_contains(point)
         return bool(self.polygon.Contains(point.point)) if is_inside is None else is_inside
 
-    def rings(self) -> list[list[Any]]:
+    def rings(self, pace: MaybeYield) -> list[list[Any]]:
         """The vertices of each loop, the first again at the end. They live as long as the polygon."""
         loops = [self.polygon.loop(at) for at in range(self.polygon.num_loops())]
-        return [[loop.vertex(at) for at in range(loop.num_vertices() + 1)] for loop in loops]
+        return [
+            [loop.vertex(at) for at in stepwise(range(loop.num_vertices() + 1), pace)] for loop in stepwise(loops, pace)
+        ]
 
-    def outlines(self) -> list[Any]:
+    def outlines(self, pace: MaybeYield) -> list[Any]:
         """Each loop as a line."""
         if self._outlines is None:
-            self._outlines = []
-            for ring in self.rings():
-                line = s2.S2Polyline()
-                line.InitFromS2Points(ring)
-                self._outlines.append(line)
+            outlines = []  # another query may use this shape meanwhile
+            for ring in self.rings(pace):
+                outlines.append(s2.S2Polyline())
+                outlines[-1].InitFromS2Points(ring)
+            self._outlines = outlines
         return self._outlines
 
-    def edges(self) -> list[tuple[UnitVector, UnitVector]]:
+    def edges(self, pace: MaybeYield) -> list[Edge]:
         """Returns the edges in RethinkDB's order: a shell starts at its second vertex, a hole at its last."""
         if self._shell is not None:
             vertices = self._shell.vertices
             return list(pairwise([*vertices[1:], *vertices[:2]]))
-        out: list[tuple[UnitVector, UnitVector]] = []
-        for number, ring in enumerate(self.rings()):
-            edges = list(pairwise(map(s2.S2Point_ToRaw, ring)))
+        out: list[Edge] = []
+        for number, ring in enumerate(self.rings(pace)):
+            edges = list(pairwise(map(s2.S2Point_ToRaw, stepwise(ring, pace))))
             first = -1 if number else 1
             out += edges[first:] + edges[:first]
         return out
@@ -129,16 +131,16 @@ Shape = Point | Line | Polygon
 _CACHE: dict[int, tuple[Any, Shape]] = {}  # by id(); holds the geometry so that its id is not reused
 
 
-def shape_of(geometry: Any) -> Shape:
+def shape_of(geometry: Any, pace: MaybeYield = never_yield) -> Shape:
     """Parses a geometry or GeoJSON object. Raises RethinkDB's errors if it is invalid."""
     name = geo.type_of(geometry)
     coordinates = geo.field(geometry, "coordinates")
     if name == "Point":
         return Point(coordinates)
     if name == "LineString":
-        return Line(coordinates)
+        return Line(coordinates, pace)
     if name == "Polygon":
-        return Polygon(coordinates)
+        return Polygon(coordinates, pace)
     if name == geo.RECTANGLE:
         _reject_rectangle(coordinates)
     if name in geo.UNSUPPORTED:
@@ -146,12 +148,12 @@ def shape_of(geometry: Any) -> Shape:
     fail(f"Unrecognized GeoJSON type `{name}`.")
 
 
-def cached_shape_of(geometry: Any) -> Shape:
+def cached_shape_of(geometry: Any, pace: MaybeYield) -> Shape:
     """Like `shape_of` with a small cache, for geometries that are reused, such as query constants."""
     cached = _CACHE.get(id(geometry))
     if cached is not None and cached[0] is geometry:
         return cached[1]
-    shape = shape_of(geometry)
+    shape = shape_of(geometry, pace)
     if isinstance(shape, Polygon) and shape.polygon.num_vertices() <= MAX_EXACT_EDGES:
         if len(_CACHE) >= MAX_CACHED_SHAPES:
             del _CACHE[next(iter(_CACHE))]
@@ -159,9 +161,9 @@ def cached_shape_of(geometry: Any) -> Shape:
     return shape
 
 
-def polygon_of(geometry: Any) -> Polygon:
+def polygon_of(geometry: Any, pace: MaybeYield) -> Polygon:
     """Parses a geometry that must be a polygon."""
-    return Polygon(geo.expect_type(geometry, "Polygon"))
+    return Polygon(geo.expect_type(geometry, "Polygon"), pace)
 
 
 def point_of(geometry: Any) -> Point:
@@ -169,10 +171,10 @@ def point_of(geometry: Any) -> Point:
     return Point(geo.expect_type(geometry, "Point"))
 
 
-def validate(geojson: Any) -> None:
+def validate(geojson: Any, pace: MaybeYield) -> None:
     """Raises RethinkDB's error unless the GeoJSON object stands for a valid shape in the default coordinates."""
     geo.expect_default_coordinates(geojson)
-    shape_of(geojson)
+    shape_of(geojson, pace)
 
 
 def _degrees(raw: UnitVector) -> geo.Position:
@@ -192,25 +194,33 @@ def _reject_rectangle(coordinates: Any) -> NoReturn:
 # ---- polygons from rings ---------------------------------------------------------------------------------------
 
 
-def _ring(ring: Any) -> list[UnitVector]:
+def _unit_vectors(positions: list[Any], pace: MaybeYield) -> list[UnitVector]:
+    return [unit_vector(geo.checked_position(position)) for position in stepwise(positions, pace)]
+
+
+def _s2_points(vertices: list[UnitVector], pace: MaybeYield) -> list[Any]:
+    return [s2.S2Point_FromRaw(*vertex) for vertex in stepwise(vertices, pace)]
+
+
+def _ring(ring: Any, pace: MaybeYield) -> list[UnitVector]:
     """Returns the vertices of a ring, without the closing duplicate."""
     positions = geo.items(ring)
     if len(positions) < 4:
         fail("GeoJSON LinearRing must have at least four positions.")
-    vertices = [unit_vector(geo.checked_position(position)) for position in positions]
+    vertices = _unit_vectors(positions, pace)
     if vertices[0] != vertices.pop():
         fail("First and last vertex of GeoJSON LinearRing must be identical.")
     return vertices
 
 
-def _nested_or_joined(loops: list[Any]) -> Any:
+def _nested_or_joined(loops: list[Any], pace: MaybeYield) -> Any:
     polygon = _nested(loops)
-    return polygon if polygon.IsValid() else _assembled(loops)
+    return polygon if polygon.IsValid() else _assembled(loops, pace)
 
 
-def _loop(ring: list[UnitVector]) -> Any:
+def _loop(ring: list[UnitVector], pace: MaybeYield) -> Any:
     """Builds an S2 loop with its interior on the left, regardless of the ring's orientation."""
-    loop = s2.S2Loop([s2.S2Point_FromRaw(*vertex) for vertex in ring])
+    loop = s2.S2Loop(_s2_points(ring, pace))
     if not loop.IsValid():
         fail("Invalid LinearRing.  Are there antipodal or duplicate vertices? Is it self-intersecting?")
     loop.Normalize()
@@ -223,15 +233,15 @@ def _nested(loops: list[Any]) -> Any:
     return polygon
 
 
-def _assembled(loops: list[Any]) -> Any:
+def _assembled(loops: list[Any], pace: MaybeYield) -> Any:
     """The polygon of rings that share edges or vertices: see `_joined`."""
-    polygon = _nested(_joined(loops))
+    polygon = _nested(_joined(loops, pace))
     if not polygon.IsValid():
         fail("Some edges in GeoJSON polygon could not be used.  Are they intersecting?")
     return polygon
 
 
-def _joined(loops: list[Any]) -> list[Any]:
+def _joined(loops: list[Any], pace: MaybeYield) -> list[Any]:
     """Reassembles loops from the edges of a shell and its reversed holes.
 
     A hole's edge cancels a coincident shell edge, which turns the hole into a notch. At a vertex with several outgoing
@@ -240,20 +250,20 @@ def _joined(loops: list[Any]) -> list[Any]:
     points: dict[UnitVector, Any] = {}
     outgoing: dict[UnitVector, list[UnitVector]] = {}
     for number, loop in enumerate(loops):
-        ring = [loop.vertex(at) for at in range(loop.num_vertices())]
+        ring = [loop.vertex(at) for at in stepwise(range(loop.num_vertices()), pace)]
         if number:
             ring.reverse()
-        keys = [s2.S2Point_ToRaw(point) for point in ring]
+        keys = [s2.S2Point_ToRaw(point) for point in stepwise(ring, pace)]
         points.update(zip(keys, ring, strict=True))
-        for start, end in zip(keys, keys[1:] + keys[:1], strict=True):
+        for start, end in zip(stepwise(keys, pace), keys[1:] + keys[:1], strict=True):
             if start in outgoing.get(end, ()):
                 outgoing[end].remove(start)
             else:
                 outgoing.setdefault(start, []).append(end)
     found = []
-    for start in outgoing:
+    for start in stepwise(outgoing, pace):
         while outgoing[start]:
-            found.append(_walk(points, outgoing, start))
+            found.append(_walk(points, outgoing, start, pace))
     parts = [s2.S2Loop([points[key] for key in keys]) for keys in found]
     for part in parts:
         part.Normalize()
@@ -261,12 +271,15 @@ def _joined(loops: list[Any]) -> list[Any]:
 
 
 def _walk(
-    points: dict[UnitVector, Any], outgoing: dict[UnitVector, list[UnitVector]], start: UnitVector
+    points: dict[UnitVector, Any], outgoing: dict[UnitVector, list[UnitVector]], start: UnitVector, pace: MaybeYield
 ) -> list[UnitVector]:
     """Returns the first cycle on a walk from `start`, and removes its edges."""
     path = [start, outgoing[start][0]]
-    while path[-1] not in path[:-1]:
+    passed = {start}
+    while path[-1] not in passed:
+        pace()
         before, here = path[-2:]
+        passed.add(here)
         ahead = outgoing[here]
         best = ahead[0]
         for other in ahead[1:]:
@@ -274,7 +287,7 @@ def _walk(
                 best = other
         path.append(best)
     loop = path[path.index(path[-1]) : -1]
-    for begin, end in zip(loop, loop[1:] + loop[:1], strict=True):
+    for begin, end in zip(stepwise(loop, pace), loop[1:] + loop[:1], strict=True):
         outgoing[begin].remove(end)
     return loop
 
@@ -282,22 +295,24 @@ def _walk(
 # ---- predicates ------------------------------------------------------------------------------------------------
 
 
-def intersects(first: Shape, second: Shape) -> bool:
+def intersects(first: Shape, second: Shape, pace: MaybeYield) -> bool:
     """Whether two shapes have a point in common."""
     if isinstance(first, Point):
-        return _touches(first, second)
+        return _touches(first, second, pace)
     if isinstance(second, Point):
-        return _touches(second, first)
+        return _touches(second, first, pace)
     if isinstance(first, Line):
         if isinstance(second, Line):
+            if len(first.vertices) * len(second.vertices) > MAX_S2_PAIRS:
+                return have_crossing(first.edges(), second.edges(), pace)
             return bool(second.line.Intersects(first.line))
-        return not second.is_empty and _has_segment(first, second, inside=True)
+        return not second.is_empty and _has_segment(first, second, pace, inside=True)
     if isinstance(second, Line):
-        return not first.is_empty and _has_segment(second, first, inside=True)
+        return not first.is_empty and _has_segment(second, first, pace, inside=True)
     return not first.is_empty and not second.is_empty and bool(second.polygon.Intersects(first.polygon))
 
 
-def _touches(point: Point, other: Shape) -> bool:
+def _touches(point: Point, other: Shape, pace: MaybeYield) -> bool:
     """Whether the point is on or in the shape, that is, equal to the shape's nearest point."""
     if isinstance(other, Point):
         return bool(point.raw == other.raw)
@@ -308,34 +323,39 @@ def _touches(point: Point, other: Shape) -> bool:
         if is_inside is not None:
             return is_inside
     gap = max(map(abs, map(sub, s2.S2Point_ToRaw(_projected(point, other)), point.raw)))
-    return gap <= TOUCH_TOLERANCE and nearest(point, other) is None
+    return gap <= TOUCH_TOLERANCE and nearest(point, other, pace) is None
 
 
-def _has_segment(line: Line, polygon: Polygon, inside: bool) -> bool:
+def _has_segment(line: Line, polygon: Polygon, pace: MaybeYield, inside: bool) -> bool:
     """Whether any segment of the line is inside the polygon, or outside if not `inside`."""
     begins = bool(polygon.polygon.Contains(line.line.vertex(0))) is inside
-    if not any(ring.Intersects(line.line) for ring in polygon.outlines()):
+    is_small = len(line.vertices) * polygon.polygon.num_vertices() <= MAX_S2_PAIRS
+    if is_small and not any(ring.Intersects(line.line) for ring in polygon.outlines(pace)):
         return begins
-    return has_remaining_segment(line.vertices(), begins, polygon.edges())
+    return has_remaining_segment(line.edges(), begins, polygon.edges(pace), pace)
 
 
-def includes(polygon: Polygon, other: Shape) -> bool:
+def includes(polygon: Polygon, other: Shape, pace: MaybeYield) -> bool:
     """Whether all of `other` is within the polygon."""
     if isinstance(other, Point):
-        return _touches(other, polygon)
+        return _touches(other, polygon, pace)
     if isinstance(other, Line):
-        return not _has_segment(other, polygon, inside=False)
+        return not _has_segment(other, polygon, pace, inside=False)
     return bool(polygon.polygon.Contains(other.polygon))
 
 
-def nearest(point: Point, other: Line | Polygon) -> geo.Position | None:
+def nearest(point: Point, other: Line | Polygon, pace: MaybeYield) -> geo.Position | None:
     """Returns the nearest point of a line or polygon on the sphere, in degrees; None if it is `point` itself."""
     if isinstance(other, Polygon) and other.contains(point):
         return None
-    edges = other.edges()
+    edges = other.edges() if isinstance(other, Line) else other.edges(pace)
     if not edges:
         fail("Cannot compute the distance to an empty polygon.")
-    raw = nearest_of(point.raw, edges) if len(edges) <= MAX_EXACT_EDGES else s2.S2Point_ToRaw(_projected(point, other))
+    raw = (
+        nearest_of(point.raw, edges, pace)
+        if len(edges) <= MAX_EXACT_EDGES
+        else s2.S2Point_ToRaw(_projected(point, other))
+    )
     return None if raw == point.raw else _degrees(raw)
 
 

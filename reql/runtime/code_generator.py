@@ -440,6 +440,8 @@ class CodeGenerator:
     @contextmanager
     def variables(self, function: Node, *values: Expression) -> Iterator[None]:
         """Binds a function's variables to these values for the enclosed code."""
+        if len(function.slots) != len(values):
+            raise CannotGenerate  # the closures report it
         body = function.arguments[0]
         for slot, value in zip(function.slots, values, strict=True):
             self._variables[slot] = self.guard(value, "object") if _uses_as_object(body, slot) else self.assign(value)

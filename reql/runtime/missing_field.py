@@ -11,6 +11,7 @@ from typing import Any
 
 from rewinddb.model.datum import loads, print_datum
 from rewinddb.model.errors import Frame, Path, ReqlNonExistenceError
+from rewinddb.model.pacing import MaybeYield, never_yield
 
 
 class MissingFieldError(ReqlNonExistenceError):
@@ -20,10 +21,15 @@ class MissingFieldError(ReqlNonExistenceError):
         super().__init__("")
         self._key = key
         self._row = row
+        self._message = ""
+
+    def format_message(self, pace: MaybeYield) -> str:
+        self._message = self._message or f"No attribute `{self._key}` in object:\n{print_datum(self._row, pace)}"
+        return self._message
 
     @property
     def message(self) -> str:
-        return f"No attribute `{self._key}` in object:\n{print_datum(self._row)}"
+        return self.format_message(never_yield)
 
     @message.setter
     def message(self, text: str) -> None:
@@ -33,7 +39,7 @@ class MissingFieldError(ReqlNonExistenceError):
         """Replaces a partially decoded row with the complete one, given the rows and their JSON texts."""
         for row, text in zip(rows, texts, strict=True):
             if row is self._row:
-                self._row = loads(text)
+                self._row, self._message = loads(text), ""
 
     def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlNonExistenceError:
         """Returns a plain error, which no longer refers to the row."""

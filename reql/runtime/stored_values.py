@@ -12,6 +12,7 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
+from rewinddb.model.pacing import MaybeYield, never_yield, paced_sort, stepwise
 from rewinddb.reql.context.env import TableSource
 
 
@@ -76,10 +77,9 @@ class TableSlice(Value):
         is_unbounded = self.low is d.MINVAL and self.high is d.MAXVAL
         return not (is_unbounded and self.low_open and self.high_open)
 
-    @property
-    def is_empty(self) -> bool:
+    def is_empty(self, pace: MaybeYield) -> bool:
         """Whether no key can lie between the bounds (datum_range_t::is_empty)."""
-        if (sign := order.compare(self.low, self.high)) != 0:
+        if (sign := order.compare(self.low, self.high, pace)) != 0:
             return sign > 0
         return self.low_open or self.high_open
 
@@ -178,6 +178,8 @@ class Grouped(Value):
     def __init__(self, groups: dict[Any, tuple[Any, Any]] | None = None) -> None:
         self.groups = {} if groups is None else groups
 
-    def items(self) -> Iterator[tuple[Any, Any]]:
+    def items(self, pace: MaybeYield = never_yield) -> Iterator[tuple[Any, Any]]:
         """(group, value) in the order of the groups."""
-        return iter(sorted(self.groups.values(), key=lambda pair: order.sort_key(pair[0])))
+        return iter(
+            stepwise(paced_sort(list(self.groups.values()), lambda pair: order.sort_key(pair[0], pace), pace), pace)
+        )

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from typing import Any, Final
 
-from rewinddb.model.order import equal, hashable_key
+from rewinddb.model.order import equal, hashable_key, hashable_keys
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 
 MIN_ITEMS: Final = 8  # a shorter array is searched
@@ -18,15 +20,18 @@ def has_value(env: Env, items: list[Any], value: Any) -> bool:
         recent = env.value_sets  # an entry keeps its array alive, so no other array can have its `id`
         known = recent.pop(id(items), None)
         if known is not None:
-            keys = known[1] or frozenset(map(hashable_key, items))
+            keys = known[1] or frozenset(hashable_keys(items, env.pace))
             recent[id(items)] = items, keys
-            return hashable_key(value) in keys
+            return hashable_key(value, env.pace) in keys
         if len(recent) >= MAX_ARRAYS:
             del recent[next(iter(recent))]
         recent[id(items)] = items, None
-    return search(items, value)
+    return search(env, items, value)
 
 
-def search(items: list[Any], value: Any) -> bool:
+def search(env: Env, items: list[Any], value: Any) -> bool:
     """Like `has_value`, for an array that is searched once."""
-    return value in items if value.__class__ is str else any(equal(value, item) for item in items)
+    if value.__class__ is str:
+        return value in items
+    pace = env.pace
+    return any(map(equal, repeat(value), stepwise(items, pace), repeat(pace)))

@@ -11,9 +11,10 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
+from rewinddb.model.pacing import MaybeYield, never_yield
 from rewinddb.model.printing import truncate
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.context.no_fibers import StepLimit
 from rewinddb.reql.runtime.row_code import (
     USE_FALLBACK,
     Loop,
@@ -214,11 +215,11 @@ It counts steps, not time, so all servers reach the same result.
 """
 
 
-def begin_row(function: Func) -> None:
-    """Resets the step limit of an index function or write hook, before its next row."""
+def begin_row(function: Func, pace: MaybeYield = never_yield) -> None:
+    """Resets the step limit of an index function or write hook, before its next row, which is to call `pace`."""
     fibers = function.env.fibers
-    assert isinstance(fibers, NoFiber)
-    fibers.yields_left = MAX_YIELDS_PER_ROW
+    assert isinstance(fibers, StepLimit)
+    fibers.yields_left, fibers.outer = MAX_YIELDS_PER_ROW, pace
 
 
 def type_label(value: Any) -> str:

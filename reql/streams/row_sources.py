@@ -11,6 +11,7 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.order import hashable_key
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
@@ -224,7 +225,12 @@ class AggregationState:
         end = self._terminal.end
         if self._groups is None:
             return end(env, self._accumulator)
-        return Grouped({key: (group, end(env, group_value)) for key, (group, group_value) in self._groups.items()})
+        return Grouped(
+            {
+                key: (group, end(env, group_value))
+                for key, (group, group_value) in stepwise(self._groups.items(), env.pace)
+            }
+        )
 
     def part(self, env: Env) -> AggregationState | None:
         split = self._terminal.split_for_parallel_scan()
@@ -444,6 +450,7 @@ def over_groups(env: Env, grouped: Grouped, apply: Callable[[Any], Any]) -> Grou
     """Applies a term to each group's value (op_term_t::term_eval)."""
     out: dict[Any, tuple[Any, Any]] = {}
     for key, (group, group_value) in grouped.groups.items():
+        env.pace()
         out[key] = (group, as_datum(env, apply(group_value)))
     return Grouped(out)
 

@@ -8,6 +8,7 @@ each group.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import repeat
 from math import inf, prod
 from typing import Any, Final
 
@@ -323,7 +324,7 @@ class Stream(Value):
             self.operations and self.operations[-1].pairs_stored_rows
         ):
             CHECK_JSON_SIZE.set(False)
-        texts = [d.dumps(row) for row in rows]
+        texts = list(map(d.dumps, rows, repeat(env.pace)))
         CHECK_JSON_SIZE.set(env.checks_text_size)
         return texts
 

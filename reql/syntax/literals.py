@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import from_iso8601
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING
@@ -19,7 +20,7 @@ VALUES_PER_YIELD: Final = 1000
 _DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
 
-def literal(raw: Any) -> Any:
+def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
     """Returns the canonical datum for a raw tree of scalars, arrays, objects and ISO 8601 times.
 
     Returns MISSING if the tree has other terms or is invalid; compiling it then locates the error. `raw` is not
@@ -29,7 +30,7 @@ def literal(raw: Any) -> Any:
     if kind is str or kind is bool or raw is None:
         return raw
     if kind is dict:
-        return _literal_object(raw)
+        return _literal_object(raw, pace)
     if kind is int:
         return raw if -MAX_INT <= raw <= MAX_INT else _canonical(raw)
     if kind is float:
@@ -45,10 +46,10 @@ def literal(raw: Any) -> Any:
         if len(raw[1]) > 100_000:
             return MISSING  # the array limit is checked per query
         items = []
-        for value in raw[1]:
+        for value in raw[1] if len(raw[1]) < MIN_STEPWISE_ITEMS else stepwise(raw[1], pace):
             kind = value.__class__
             if kind is not str and not (kind is int and -MAX_INT <= value <= MAX_INT):
-                value = _literal_object(value) if kind is dict else literal(value)
+                value = _literal_object(value, pace) if kind is dict else literal(value, pace)
                 if value is MISSING:
                     return MISSING
             items.append(value)
@@ -61,11 +62,11 @@ def literal(raw: Any) -> Any:
     return MISSING
 
 
-def _literal_object(raw: dict[str, Any]) -> Any:
+def _literal_object(raw: dict[str, Any], pace: MaybeYield) -> Any:
     if "$reql_type$" in raw:
         return MISSING if any(map(has_terms, raw.values())) else _canonical(dict(raw))
     out = raw
-    for key, value in raw.items():
+    for key, value in raw.items() if len(raw) < MIN_STEPWISE_ITEMS else stepwise(raw.items(), pace):
         kind = value.__class__
         if kind is str:
             continue
@@ -78,13 +79,13 @@ def _literal_object(raw: dict[str, Any]) -> Any:
                 continue
             value = _canonical(value)
         elif kind is dict:
-            value = _literal_object(value)
+            value = _literal_object(value, pace)
             if value is raw[key]:
                 continue
         elif kind is bool or value is None:
             continue
         else:  # a list, or a Parameter, which is not a literal
-            value = literal(value)
+            value = literal(value, pace)
         if value is MISSING:
             return MISSING
         if out is raw:

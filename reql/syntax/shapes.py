@@ -19,6 +19,12 @@ from typing import Any, Final
 
 import orjson
 
+from rewinddb.model.pacing import (
+    MIN_STEPWISE_ITEMS,
+    MaybeYield,
+    never_yield,
+    paced,
+)
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import MAX_INT, is_make_array, literal
 from rewinddb.reql.syntax.nodes import MISSING, Parameter
@@ -55,14 +61,16 @@ class NotCacheable(Exception):
 
 
 class _Lifted(list[Any]):
-    """The literals lifted so far. Lifting never yields, so it stops once the key is certain to be too long."""
+    """The literals lifted so far. Only literals yield, so lifting stops once the key is certain to be too long."""
 
     term_count = 0
+    pace: MaybeYield
 
 
-def lift(query: list[Any]) -> tuple[ShapeKey | None, list[Any]]:
+def lift(query: list[Any], pace: MaybeYield = never_yield) -> tuple[ShapeKey | None, list[Any]]:
     """Lifts literals out of a parsed query, in place. Returns the key (None if not cacheable) and the literals."""
     parameters = _Lifted()
+    parameters.pace = pace
     try:
         _lift_inside(query, 1, True, parameters, {})  # noqa: FBT003 (hot)
         text = orjson.dumps(query)
@@ -134,7 +142,7 @@ def _lift_term(raw: list[Any], parameters: _Lifted, names: dict[int, int]) -> No
                 elif kind is list and argument and argument[0] in _NAMES:
                     value = MISSING
                 else:
-                    value = literal(argument)
+                    value = literal(argument, parameters.pace)
                 if value is not MISSING:
                     arguments[at] = Parameter((0, len(parameters)))
                     parameters.append(value)
@@ -187,6 +195,8 @@ def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
     else:
         container = raw[1]
         members = enumerate(container)
+    if len(container) >= MIN_STEPWISE_ITEMS:
+        members = paced(members, parameters.pace)
     literals = []
     has_terms = False
     for key, value in members:
@@ -213,7 +223,7 @@ def _lift_mixed(raw: Any, parameters: _Lifted, names: dict[int, int]) -> bool:
 
 def _lift(container: Any, key: Any, parameters: _Lifted) -> None:
     """Lifts one value out of an array or object, if it is a literal."""
-    value = literal(container[key])
+    value = literal(container[key], parameters.pace)
     if value is not MISSING:
         container[key] = Parameter((0, len(parameters)))
         parameters.append(value)

@@ -13,6 +13,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.pacing import MaybeYield, stepwise
 from rewinddb.reql.compilation.index_functions import compile_function, index_values
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
@@ -29,11 +30,11 @@ CORNERS: Final = 8  # of the polygon that approximates a round's circle
 OVER_LIMIT: Final = "Array size limit exceeded during geospatial index traversal."
 
 
-def row_shapes(index: Index) -> Callable[[Any], list[shapes.Shape]]:
+def row_shapes(index: Index) -> Callable[[Any, MaybeYield], list[shapes.Shape]]:
     """Returns the function from a row to its indexed shapes."""
     function = compile_function(index.definition["function"])
     multi = bool(index.definition.get("multi"))
-    return lambda row: shapes_of(index_values(function, multi, row))
+    return lambda row, pace: shapes_of(index_values(function, multi, row), pace)
 
 
 class _Candidates:
@@ -102,20 +103,20 @@ class IntersectingRows(Stream):
         return rows
 
     def _read(self, env: Env) -> Iterator[Rows]:
-        copies, shape = self.matcher()
+        copies, shape = self.matcher(env.pace)
         for texts in _Candidates(self.source, self.index, once=True).chunks(env, ranges_of(shape)):
-            rows = map(d.loads, texts)
-            yield [row for row in rows for _ in range(copies(row))]
+            rows = map(d.loads, stepwise(texts, env.pace))
+            yield [row for row in rows for _ in range(copies(row, env.pace))]
 
-    def matcher(self) -> tuple[Callable[[Any], int], shapes.Shape]:
+    def matcher(self, pace: MaybeYield) -> tuple[Callable[[Any, MaybeYield], int], shapes.Shape]:
         """Returns a function that counts a row's intersecting shapes, and the query geometry's shape."""
         try:
-            shape = shapes.shape_of(self.geometry)
+            shape = shapes.shape_of(self.geometry, pace)
         except ReqlError as error:
             error.path = ()
             raise
         of_row = row_shapes(self.index)
-        return lambda row: sum(shapes.intersects(shape, other) for other in of_row(row)), shape
+        return lambda row, pace: sum(shapes.intersects(shape, other, pace) for other in of_row(row, pace)), shape
 
 
 class NearestSearch:
@@ -147,10 +148,10 @@ class NearestSearch:
         read = 0
         while True:
             for texts in self._candidates.chunks(env, ranges_of(self._ring())):
-                for row in map(d.loads, texts):
-                    for shape in self._of_row(row):
+                for row in map(d.loads, stepwise(texts, env.pace)):
+                    for shape in self._of_row(row, env.pace):
                         read += 1
-                        heapq.heappush(waiting, (geodesy.distance(point, shape, self._ellipsoid), read, row))
+                        heapq.heappush(waiting, (geodesy.distance(point, shape, self._ellipsoid, env.pace), read, row))
                 env.maybe_yield()
             before = len(found)
             while waiting and waiting[0][0] <= self._radius:

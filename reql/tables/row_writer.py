@@ -1,7 +1,8 @@
 """Executes row writes: validates new rows, and builds effects, statistics and changes (table_common.cc, val.cc).
 
-Invariant: a row is read (including pending writes), updated and added to the batch without a fiber switch, so it is
-still current when the batch is proposed. Nothing blocks before `flush`.
+Invariant: a row is read (including pending writes) and added to the batch without a fiber switch, so it is still
+current when the batch is proposed. Nothing blocks before `flush`. The new value is normally computed between these
+two steps. If that takes long, it is computed outside the batch, and used only if the row's text is then the same.
 """
 
 from __future__ import annotations
@@ -24,12 +25,13 @@ from rewinddb.model.errors import (
     ReqlRuntimeError,
 )
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.disk import RowChange
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.no_fibers import ATOMIC
+from rewinddb.reql.context.no_fibers import MAX_ROW_S, NeedsYield, TimeLimit
 from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.runtime.values import Func, Table, begin_row
 from rewinddb.reql.tables.stored_tables import StoredTable
@@ -40,6 +42,7 @@ RowUpdate = Callable[[Any], Any]
 MAX_BATCH_ROWS: Final = 500
 MAX_BATCH_BYTES: Final = 4 << 20
 MAX_BATCH_S: Final = 0.02  # bounds expensive functions, since a batch cannot yield until it is proposed
+LARGE_ROW_BYTES: Final = 512 << 10  # decoding and encoding such a row takes as long as a slow function
 MAX_STORED_ARRAY: Final = 100_000
 _TIME_TEXT: Final = b'"%b"' % TIME.encode()
 
@@ -66,6 +69,11 @@ class WriteStats:
         self.truncated = False
         self.warnings: list[str] = []
         self.was_used = False  # whether any row was processed; if not, the result has no `changes`
+
+    @property
+    def needs_message(self) -> bool:
+        """Whether the result would show the message of another error, which may print whole rows."""
+        return self.first_error is None or self.return_changes == ALWAYS_CHANGES
 
     def add_error(self, message: str) -> None:
         self.counts["errors"] += 1
@@ -102,28 +110,31 @@ class WriteStats:
         return out
 
 
-def check_primary_key_unchanged(primary_key: str, old: Any, new: Any) -> None:
+def check_primary_key_unchanged(primary_key: str, old: Any, new: Any, pace: MaybeYield) -> None:
     """RethinkDB's rcheck_valid_replace: the new row has the primary key, and the same as the old one."""
     if primary_key not in new:
-        raise ReqlQueryLogicError(f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(new)}")
+        raise ReqlQueryLogicError(f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(new, pace)}")
     if old is None:
         return
     old_key, new_key = old[primary_key], new[primary_key]
     if new_key is not old_key and not order.equal(old_key, new_key):
         raise ReqlQueryLogicError(
-            f"Primary key `{primary_key}` cannot be changed (`{d.print_datum(old)}` -> `{d.print_datum(new)}`)."
+            f"Primary key `{primary_key}` cannot be changed "
+            f"(`{d.print_datum(old, pace)}` -> `{d.print_datum(new, pace)}`)."
         )
 
 
-def check_new_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
+def check_new_row(primary_key: str, key: bytes, old: Any, new: Any, pace: MaybeYield) -> None:
     """Raises unless `new` is a row for this key; `old` is what was read there, None if nothing was."""
     d.expect(new, "OBJECT")
-    check_primary_key_unchanged(primary_key, old, new)
+    check_primary_key_unchanged(primary_key, old, new, pace)
     if old is None and primary_key_bytes(new[primary_key]) != key:
-        raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (`null` -> `{d.print_datum(new)}`).")
+        raise ReqlQueryLogicError(
+            f"Primary key `{primary_key}` cannot be changed (`null` -> `{d.print_datum(new, pace)}`)."
+        )
 
 
-def check_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
+def check_row(primary_key: str, key: bytes, old: Any, new: Any, pace: MaybeYield = never_yield) -> None:
     """Raises unless `new` may replace `old` under this key (rcheck_row_replacement)."""
     if (
         old is not None
@@ -133,26 +144,30 @@ def check_row(primary_key: str, key: bytes, old: Any, new: Any) -> None:
     ):
         return  # the common case for updates
     if not d.is_object(new):
-        raise ReqlQueryLogicError(f"Inserted value must be an OBJECT (got {d.type_name(new)}):\n{d.print_datum(new)}")
-    check_primary_key_unchanged(primary_key, old, new)
+        raise ReqlQueryLogicError(
+            f"Inserted value must be an OBJECT (got {d.type_name(new)}):\n{d.print_datum(new, pace)}"
+        )
+    check_primary_key_unchanged(primary_key, old, new, pace)
     if old is None and primary_key_bytes(new[primary_key]) != key:
-        raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (null -> {d.print_datum(new)})")
+        raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (null -> {d.print_datum(new, pace)})")
 
 
-def stored_text(new: Any) -> bytes:
+def stored_text(new: Any, pace: MaybeYield = never_yield) -> bytes:
     """The row as it is stored; raises RethinkDB's errors for what cannot be written to disk."""
     try:
-        text = d.dumps(new)
+        text = d.dumps(new, pace)
     except ReqlError as error:
         if "r.minval" in error.message or "r.maxval" in error.message:
             raise ReqlQueryLogicError("`r.minval` and `r.maxval` cannot be written to disk.") from None
         raise
-    if len(text) > 2 * MAX_STORED_ARRAY and _has_long_array(new):
+    if len(text) > 2 * MAX_STORED_ARRAY and text.count(b",") >= MAX_STORED_ARRAY and _has_long_array(new, pace):
         raise ReqlQueryLogicError(f"Array too large for disk writes (limit {MAX_STORED_ARRAY:,} elements).")
     return text
 
 
-def is_changed(old: Any, old_text: bytes | None, new: Any, new_text: bytes | None) -> bool:
+def is_changed(
+    old: Any, old_text: bytes | None, new: Any, new_text: bytes | None, pace: MaybeYield = never_yield
+) -> bool:
     """Whether the row changed, and so must be written and reported to feeds.
 
     Equal values may have different texts: 1 and 1.0, or one instant in two time zones.
@@ -162,15 +177,20 @@ def is_changed(old: Any, old_text: bytes | None, new: Any, new_text: bytes | Non
     if old_text is None or new_text is None:
         return True
     # The native comparison detects nearly all changes.
-    return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new))
+    return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new, pace))
 
 
-def _has_long_array(value: Any) -> bool:
-    if value.__class__ is list:
-        return len(value) > MAX_STORED_ARRAY or any(map(_has_long_array, value))
-    if value.__class__ is dict:
-        return any(map(_has_long_array, value.values()))
+def _has_long_array(value: Any, pace: MaybeYield) -> bool:
+    if value.__class__ is list and len(value) > MAX_STORED_ARRAY:
+        return True
+    for item in stepwise(value if value.__class__ is list else value.values(), pace):
+        if (item.__class__ is list or item.__class__ is dict) and _has_long_array(item, pace):
+            return True
     return False
+
+
+_Outcome = tuple[Any, Any, bytes | None, bool, ReqlError | None]
+"""What an update makes of a row: (the old row, the new one, its text, whether they differ, the error)."""
 
 
 class RowWriter:
@@ -196,6 +216,8 @@ class RowWriter:
         self._batch: RowBatch | None = None  # the open one
         self._pending: dict[bytes, bytes | None] = {}  # its rows
         self._fibers = env.fibers  # `env` has a stand-in while a batch is open
+        self._limit = TimeLimit(env.world.seconds)  # that stand-in
+        self._reserved = env.data.reservations.rows
         self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
 
     def require_permission(self) -> None:
@@ -206,51 +228,99 @@ class RowWriter:
     def write(self, key: bytes, update: RowUpdate, attempted: Any = None, is_key_generated: bool = False) -> None:
         """Writes one row. Errors are counted, not raised, unless the query is atomic.
 
-        Args:
-            attempted: The new value to report on failure.
-            is_key_generated: The insert generated the key. Unused here.
+        Only the writers of system tables use `attempted` and `is_key_generated`.
         """
-        stats = self._stats
-        stats.was_used = self._runs_functions = True
+        self._stats.was_used = self._runs_functions = True
+        if self._reserved and (self._table_id, key) in self._reserved:
+            self._leave_batch()
+            self._env.data.reservations.wait_until_writable((self._table_id, key), self._env.fibers.wait_for)
         if key not in self._ahead and self._disk.is_slow:
             self._prefetch_row(key)
-        batch = self._batch
-        if batch is None:
-            batch = self._begin()
+        if self._batch is None:
+            self._begin()
             old_text = self._env.data.get_pending(self._table_id, key)
         else:
             old_text = self._old_text(key)
+        if self._env.may_be_slow_per_row or (old_text is not None and len(old_text) > LARGE_ROW_BYTES):
+            self._write_yielding(key, update)
+            return
+        self._limit.until_s = 0.0
+        try:
+            outcome = self._compute(key, update, old_text, self._hook)
+        except NeedsYield:  # `update` has no side effects, so it can start again
+            self._write_yielding(key, update)
+            return
+        if not self._put(key, old_text, outcome):
+            self.write(key, update)  # the row may have changed meanwhile
+
+    def _write_yielding(self, key: bytes, update: RowUpdate) -> None:
+        """Computes a row outside a batch, where the fiber may yield. Other writers of the row wait meanwhile."""
+        env, table_id = self._env, self._table_id
+        self._leave_batch()
+        # The cached hook serves all queries, so its variables would not survive a yield.
+        hook = self._hook and _compile_hook(self._source)
+        outcome, computed_from = None, None
+        with env.data.reservations.holding((table_id, key), env.fibers.wait_for):
+            while True:
+                self._begin()
+                old_text = env.data.get_pending(table_id, key)
+                if outcome is None or old_text != computed_from:
+                    self._end_batch()
+                    env.fibers.maybe_yield()
+                    began_s = env.world.seconds()
+                    outcome, computed_from = self._compute(key, update, old_text, hook), old_text
+                    # The next row is probably like this one, and should not spend its time limit in vain.
+                    env.may_be_slow_per_row = env.world.seconds() - began_s > MAX_ROW_S
+                    env.fibers.maybe_yield()
+                elif self._put(key, old_text, outcome):
+                    return
+
+    def _compute(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> _Outcome:
+        pace = self._env.fibers.maybe_yield
         old = None if old_text is None else d.loads(old_text)
-        new: Any = attempted
         try:
             new = update(old)
-            if self._hook is not None:
-                new = self._apply_hook(old, new)
+            if hook is not None:
+                new = self._apply_hook(hook, old, new)
+            new_text = None
             if new is not None:
-                check_row(self._primary_key, key, old, new)
-                new_text: bytes | None = stored_text(new)
-            else:
-                new_text = None
-            has_changed = is_changed(old, old_text, new, new_text)
-            must_wait = has_changed and self._has_unique and self._has_uncached_entries((key, old_text, new_text))
-            if has_changed and not must_wait:
-                batch.put(key, old_text, new_text)
+                check_row(self._primary_key, key, old, new, pace)
+                new_text = stored_text(new, pace)
+            return old, new, new_text, is_changed(old, old_text, new, new_text, pace), None
         except ReqlRuntimeError as error:
-            self._fail(old, new, error)
-            return
-        if must_wait:
-            self._prefetch_entries([(key, old_text, new_text)])
-            self.write(key, update, attempted)  # the row may have changed meanwhile
-            return
+            if self._stats.needs_message:
+                error.format_message(pace)
+            return old, None, None, False, error.with_traceback(None)
+
+    def _put(self, key: bytes, old_text: bytes | None, outcome: _Outcome) -> bool:
+        """Adds a row to the open batch, and counts it. Returns False if it had to wait for the disk instead."""
+        old, new, new_text, has_changed, error = outcome
+        if error is not None:
+            self._fail(old, error)
+            return True
+        if has_changed:
+            assert self._batch is not None
+            try:
+                must_wait = self._has_unique and self._has_uncached_entries((key, old_text, new_text))
+                if not must_wait:
+                    self._batch.put(key, old_text, new_text)
+            except ReqlRuntimeError as violation:
+                self._fail(old, violation)
+                return True
+            if must_wait:
+                self._prefetch_entries([(key, old_text, new_text)])
+                return False
         if old is None:
             name = "skipped" if new is None else "inserted"
         elif new is None:
             name = "deleted"
         else:
             name = "replaced" if has_changed else "unchanged"
+        stats = self._stats
         stats.counts[name] += 1
         if stats.return_changes and (has_changed or stats.return_changes == ALWAYS_CHANGES):
             stats.add_change({"old_val": old, "new_val": new})
+        return True
 
     def _begin(self) -> RowBatch:
         """Opens a batch and disables fiber switches."""
@@ -261,7 +331,7 @@ class RowWriter:
             raise self._dropped_error() from None
         self.require_permission()
         self._batch, self._pending = batch, batch.rows
-        self._fibers, env.fibers = env.fibers, ATOMIC
+        self._fibers, env.fibers = env.fibers, self._limit
         self._budget = CpuBudget(MAX_BATCH_S, env.world.cpu_seconds)
         return batch
 
@@ -302,13 +372,17 @@ class RowWriter:
 
     def _prefetch_entries(self, changes: list[RowChange]) -> None:
         """Waits for what the check of unique indexes reads, after committing or abandoning the open batch."""
+        self._leave_batch()
+        if self._table_id in self._env.data.catalog.tables:
+            wait_for_load(self._env, plan_unique(self._env, self._source.table, changes))
+        self._checked = {key for key, _, _ in changes}
+
+    def _leave_batch(self) -> None:
+        """Commits or abandons the open batch, so that the fiber may wait."""
         if self._batch is not None and self._batch.effects:
             self.flush()
         elif self._batch is not None:  # the next batch confirms what this one has read
             self._end_batch()
-        if self._table_id in self._env.data.catalog.tables:
-            wait_for_load(self._env, plan_unique(self._env, self._source.table, changes))
-        self._checked = {key for key, _, _ in changes}
 
     def _end_batch(self) -> None:
         self._env.fibers, self._batch, self._pending, self._ahead = self._fibers, None, {}, {}
@@ -333,7 +407,7 @@ class RowWriter:
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
     def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
-        """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait.
+        """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait or yield.
 
         Only if `may_insert_new`, and not for pseudo-types.
         """
@@ -350,32 +424,34 @@ class RowWriter:
         stats = self._stats
         stats.was_used = True
         try:
-            text = stored_text(row)
+            self._limit.until_s = 0.0
+            text = stored_text(row, self._limit.maybe_yield)
             if self._has_unique and self._has_uncached_entries((key, None, text)):
                 return False
             batch.put(key, None, text)
         except ReqlRuntimeError as error:
-            self._fail(None, row, error)
+            self._fail(None, error)
             return True
+        except NeedsYield:
+            return False
         stats.counts["inserted"] += 1
         return True
 
-    def _fail(self, old: Any, new: Any, error: ReqlError) -> None:
+    def _fail(self, old: Any, error: ReqlError) -> None:
         abort_if_atomic(self._env, error)
-        self._stats.add_error(error.message)
+        self._stats.add_error(error.message if self._stats.needs_message else "")
         if self._stats.return_changes == ALWAYS_CHANGES:
             self._stats.add_change({"old_val": old, "new_val": old, "error": error.message})
 
-    def _apply_hook(self, old: Any, new: Any) -> Any:
-        assert self._hook is not None
+    def _apply_hook(self, hook: Func, old: Any, new: Any) -> Any:
         row = new if new is not None else old
         if row is not None:
             d.expect(row, "OBJECT")
         key = None if row is None else row.get(self._primary_key)
         context = {"primary_key": key, "timestamp": make_time(self._env.now_s())}
         try:
-            begin_row(self._hook)
-            modified = self._hook.datum(context, old, new)
+            begin_row(hook, self._env.pace)
+            modified = hook.datum(context, old, new)
         except ReqlRuntimeError as error:
             raise error.reworded(f"Error in write hook: {error.message}") from error
         if new is None and modified is not None:
@@ -416,6 +492,8 @@ class RowWriter:
                 env.fibers.maybe_yield()  # a soft commit may not have waited
         else:
             env.data.confirm()
+            if not is_last:
+                env.fibers.maybe_yield()  # nor need that have waited
 
 
 def write_hook(env: Env, source: StoredTable) -> Func | None:
@@ -426,7 +504,12 @@ def write_hook(env: Env, source: StoredTable) -> Func | None:
     cache: dict[int, Func] = env.data.catalog.compiled_hooks
     hook = cache.get(table.table_id)
     if hook is None:
-        from rewinddb.reql.compilation.index_functions import compile_function  # deferred to avoid an import cycle
-
-        hook = cache[table.table_id] = compile_function(table.write_hook["function"])
+        hook = cache[table.table_id] = _compile_hook(source)
     return hook
+
+
+def _compile_hook(source: StoredTable) -> Func:
+    from rewinddb.reql.compilation.index_functions import compile_function  # deferred to avoid an import cycle
+
+    assert source.table.write_hook is not None
+    return compile_function(source.table.write_hook["function"])

@@ -10,6 +10,7 @@ the cache. In a fiber, it waits for the disk and then takes the fast path again.
     table.get(1).update({"n": 2})                 inline
     r.expr([table.get(1).delete(), ...])          the fast path, in the fiber of the enclosing query
     table.insert({"id": 1}), if that row exists   the fast path gives up, and the general one reports the conflict
+    table.get(1).update(long_function)        it gives up after a time limit, and the general one yields
     table.insert(row, return_changes=True)        the general path, which is chosen when the query is compiled
 """
 
@@ -25,7 +26,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import WriteDeclined
 from rewinddb.reql.context.disk import Load
 from rewinddb.reql.context.env import Env, World
-from rewinddb.reql.context.no_fibers import ATOMIC
+from rewinddb.reql.context.no_fibers import ATOMIC, NeedsYield, TimeLimit
 from rewinddb.reql.context.permissions import require_table
 from rewinddb.reql.context.prefetch import NeedsDisk, plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.context.query_stats import Entry
@@ -33,7 +34,7 @@ from rewinddb.reql.context.responses import ATOM, DeferredResponse, Response
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Run
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
-from rewinddb.reql.tables.row_writer import is_changed, stored_text
+from rewinddb.reql.tables.row_writer import LARGE_ROW_BYTES, is_changed, stored_text
 from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
 
 MAX_DISK_WAITS: Final = 2  # for the old row, and for unique indexes
@@ -137,8 +138,13 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
     if table_node.term != Term.TABLE or key_node.term != Term.DATUM:
         return node.run
     find, key_of = table_node.run, key_node.run
+    was_long = False  # the last row, whose query is about to try again in a fiber
 
     def write(env: Env) -> dict[str, Any] | None:
+        nonlocal was_long
+        if was_long:
+            was_long, env.may_be_slow_per_row = False, True
+            return None
         table = find(env)
         source = table.source
         row_key = key_of(env)
@@ -151,7 +157,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         table_id = source.table.table_id
         text: bytes | None = None
         # `rule` must not yield. Otherwise two increments could both read n = 1, and both write n = 2.
-        fibers, env.fibers = env.fibers, ATOMIC
+        fibers, env.fibers = env.fibers, TimeLimit(env.world.seconds)
         try:
             require_table(env, "write", table)
             rule = rule_of(env)
@@ -159,17 +165,20 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             if env.world.disk.is_slow:
                 _require_cached(plan_old_rows(env, source.table, (key,)))
             old_text = env.data.get_pending(table_id, key)
-            if old_text is None:
+            if old_text is None or len(old_text) > LARGE_ROW_BYTES:
                 return None
             old = d.loads(old_text)
             new = rule(old)
             if new is not None:
                 if not _preserves_primary_key(source.primary_key, old, new):
                     return None
-                text = stored_text(new)
+                text = stored_text(new, env.fibers.maybe_yield)
                 if not is_changed(old, old_text, new, text):
                     return None
         except ReqlError:
+            return None
+        except NeedsYield:
+            was_long, env.may_be_slow_per_row = fibers is ATOMIC, True
             return None
         finally:
             env.fibers = fibers
@@ -232,6 +241,8 @@ def _commit(
 ) -> bool:
     """Returns False if the general path has to make the write."""
     table = source.table
+    if (reserved := env.data.reservations.rows) and (table.table_id, key) in reserved:
+        return False
     if env.world.disk.is_slow:
         _require_cached(plan_unique(env, table, ((key, old, new),)))
     durability = durability or table.options.get("durability") or "hard"

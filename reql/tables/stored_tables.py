@@ -7,6 +7,7 @@ long read is therefore not a point-in-time view. If its table or index is droppe
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import repeat
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
@@ -14,6 +15,7 @@ from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.key_splits import Range, split_points, split_range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.succession import succession_of
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
@@ -63,7 +65,7 @@ class StoredTable:
 
     def get(self, env: Env, key: Any) -> bytes | None:
         """The row's JSON text; raises RethinkDB's errors for data that cannot be keys."""
-        encoded = primary_key_bytes(key)
+        encoded = primary_key_bytes(key, env.pace if key.__class__ is list else never_yield)
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         table_id = self.table.table_id
@@ -79,7 +81,7 @@ class StoredTable:
         return row
 
     def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
-        encoded = [primary_key_bytes(key) for key in keys]
+        encoded = list(map(primary_key_bytes, keys, repeat(env.pace)))
         self.prepare_read(env)
         if env.world.disk.is_cold(self.table.table_id):
             prefetch_rows(env, self.table, encoded)
@@ -153,24 +155,25 @@ class StoredTable:
             if part.index is None or part.index == self.primary_key:
                 bounds = ALL_KEYS
                 if part.bounded:
-                    bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True)
+                    bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True, pace=env.pace)
                 scan: Stream = TableScan(self, bounds, part)
             else:
                 index = self.ordered_index(env, part.index)
-                bounds = key_range(part.low, part.high, part.low_open, part.high_open)
+                bounds = key_range(part.low, part.high, part.low_open, part.high_open, pace=env.pace)
                 scan = IndexScan(self, index, bounds, part)
         except ReqlError as error:
-            scan = TableScan(self, EMPTY_RANGE, part) if part.is_empty else FailingStream(error)
+            scan = TableScan(self, EMPTY_RANGE, part) if part.is_empty(env.pace) else FailingStream(error)
         scan.ordered = part.sorting != 0
         return scan
 
     def get_all(self, env: Env, table: Table, keys: list[Any], index_name: str | None) -> Stream:
         """The rows under any of the keys, as often as the key is given."""
+        pace = env.pace
         if index_name is None or index_name == self.primary_key:
-            return PrimaryKeyLookup(self, [primary_key_bytes(key) for key in keys], keys)
+            return PrimaryKeyLookup(self, list(map(primary_key_bytes, stepwise(keys, pace), repeat(pace))), keys)
         try:
             index = self.index(env, index_name)
-            ranges = list(map(_entry_range, keys))
+            ranges = list(map(_entry_range, stepwise(keys, pace), repeat(pace)))
             if index.definition.get("geo"):
                 raise _geospatial_error(index_name)
             return IndexLookup(self, index, keys, ranges)
@@ -344,7 +347,7 @@ class RangeScan(FilteredScan):
         return self._done and not self._expanding and self._failure is None
 
     def is_exhausted(self) -> bool:
-        return self.part.is_empty
+        return self.part.is_empty(never_yield)
 
 
 class TableScan(RangeScan):
@@ -497,9 +500,9 @@ class PrimaryKeyLookup(Stream):
         return self._at >= len(self._encoded) and not self._expanding
 
 
-def _entry_range(key: Any) -> Range:
+def _entry_range(key: Any, pace: MaybeYield = never_yield) -> Range:
     """The range of an index's entries under a key."""
-    return prefix_range(bound_key(key, primary=False))
+    return prefix_range(bound_key(key, primary=False, pace=pace))
 
 
 class IndexLookup(Stream):

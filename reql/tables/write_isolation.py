@@ -68,7 +68,7 @@ class WriteIsolation:
                 break
             if self._snapshot is None and not is_isolated:
                 self.pin()
-            size += len(rows) * min_json_size(rows[:1])
+            size += len(rows) * min_json_size(rows[:1], self._env.pace)
             if size >= DEFAULT_BATCH_BYTES:
                 break
         return batch

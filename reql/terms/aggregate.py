@@ -167,7 +167,7 @@ def count(env: Env, value: Any, *conditions: Any, path: Path) -> Any:
     datum = convert_argument(as_datum, env, condition, 1)
 
     def keep(rows: Rows) -> Rows:
-        return [row for row in rows if order.equal(row, datum)]
+        return [row for row in rows if order.equal(row, datum, env.pace)]
 
     return run_terminal(env, as_stream(env, value), CountMatching(keep, None))
 
@@ -359,9 +359,9 @@ class Extreme(Aggregation):
                 values, rows = [value for value, _ in pairs], [row for _, row in pairs]
         if not values:
             return accumulator
-        keys = order.sort_keys(values)
+        keys = order.sort_keys(values, env.pace)
         at = keys.index(self._pick(keys))  # type: ignore[arg-type]
-        if accumulator is NO_ROWS or order.compare(values[at], accumulator[0]) == self._sign:
+        if accumulator is NO_ROWS or order.compare(values[at], accumulator[0], env.pace) == self._sign:
             return values[at], rows[at], self._stream.text_of(rows[at])
         return accumulator
 

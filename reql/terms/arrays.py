@@ -137,15 +137,12 @@ def delete_at(env: Env, array: list[Any], index: int, *end: int) -> list[Any]:
 # ---- arrays as sets --------------------------------------------------------------------------------------------
 
 
-def _distinct(items: list[Any], seen: set[Any]) -> list[Any]:
-    """Returns the items that are not in `seen`, without duplicates, and adds them to it."""
-    out = []
-    for item in items:
-        key = order.hashable_key(item)
-        if key not in seen:
-            seen.add(key)
-            out.append(item)
-    return out
+def _by_key(env: Env, items: list[Any]) -> dict[Any, Any]:
+    """Maps the hashable key of each distinct item to its first occurrence, in their order."""
+    keys = order.hashable_keys(items, env.pace)
+    found = dict.fromkeys(keys)
+    found.update(zip(reversed(keys), reversed(items), strict=True))  # equal times may differ in their zones
+    return found
 
 
 @term(
@@ -158,7 +155,7 @@ def _distinct(items: list[Any], seen: set[Any]) -> list[Any]:
     result_kind="array",
 )
 def set_insert(env: Env, array: Any, item: Any) -> list[Any]:
-    return _size_checked(env, _distinct([*_array(env, array), item], set()))
+    return _size_checked(env, list(_by_key(env, [*_array(env, array), item]).values()))
 
 
 @term(
@@ -171,7 +168,7 @@ def set_insert(env: Env, array: Any, item: Any) -> list[Any]:
     result_kind="array",
 )
 def set_union(env: Env, left: Any, right: Any) -> list[Any]:
-    return _size_checked(env, _distinct([*_array(env, left), *_array(env, right)], set()))
+    return _size_checked(env, list(_by_key(env, [*_array(env, left), *_array(env, right)]).values()))
 
 
 @term(
@@ -185,8 +182,8 @@ def set_union(env: Env, left: Any, right: Any) -> list[Any]:
 )
 def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
     """The elements of both, in the order of the second."""
-    common = set(map(order.hashable_key, _array(env, left)))
-    return _distinct([item for item in _array(env, right) if order.hashable_key(item) in common], set())
+    common = set(order.hashable_keys(_array(env, left), env.pace))
+    return [item for key, item in _by_key(env, _array(env, right)).items() if key in common]
 
 
 @term(
@@ -200,7 +197,8 @@ def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
 )
 def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
     array = _array(env, left)
-    return _distinct(array, set(map(order.hashable_key, _array(env, right))))
+    left_out = set(order.hashable_keys(_array(env, right), env.pace))
+    return [item for key, item in _by_key(env, array).items() if key not in left_out]
 
 
 @special(Term.DIFFERENCE, "difference", "2", traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST, lifts=ALL)
@@ -241,9 +239,9 @@ def _without(env: Env, value: Any, others: Any) -> Any:
                 given = others() if others.__class__ is partial else to_list(env, as_stream(env, others))
             except ReqlNonExistenceError:
                 return []
-            left_out.update(map(order.hashable_key, given))
+            left_out.update(order.hashable_keys(given, env.pace))
             is_known = True
-        return [row for row in rows if order.hashable_key(row) not in left_out]
+        return [row for row, key in zip(rows, order.hashable_keys(rows, env.pace), strict=True) if key not in left_out]
 
     return preserve_selection(value, as_stream(env, value).add(RowOperation("filter", (), apply)), env)
 

@@ -13,7 +13,7 @@ from rewinddb.model import order
 from rewinddb.model.catalog import Database
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlOpFailedError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.pacing import paced
+from rewinddb.model.pacing import never_yield, paced
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.succession import succession_of
 from rewinddb.reql.compilation.compiler import Compiler
@@ -281,7 +281,7 @@ def _first_rows_feed(env: Env, stream: SliceStream, count: int, options: FeedOpt
 
 def _is_empty(stream: Any) -> bool:
     """Whether the stream's range is empty, in which case RethinkDB replaces it with an empty array."""
-    return isinstance(stream, (TableScan, IndexScan)) and stream.part.is_empty
+    return isinstance(stream, (TableScan, IndexScan)) and stream.part.is_empty(never_yield)
 
 
 def _check_operations(operations: list[Any]) -> None:
@@ -331,8 +331,8 @@ def _copies(stream: Any) -> Callable[[bytes, bytes | None], int] | None:
         key_counts = Counter(primary_key_bytes(key) for key in stream.keys)
         return lambda key, text: key_counts[key]
     if isinstance(stream, IntersectingRows):
-        copies_of, _ = stream.matcher()
-        return lambda key, text: 0 if text is None else copies_of(d.loads(text))
+        copies_of, _ = stream.matcher(never_yield)
+        return lambda key, text: 0 if text is None else copies_of(d.loads(text), never_yield)
     function = shared_index_function(stream.index)
     decode = function.decoder(function.fields)
     ranges = key_ranges(stream)

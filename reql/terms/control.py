@@ -21,6 +21,7 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
     ReqlUserError,
 )
+from rewinddb.model.pacing import STEP_ITEMS, stepwise
 from rewinddb.reql.compilation.call_runners import has_spread
 from rewinddb.reql.compilation.compiler import Compiler, make_func
 from rewinddb.reql.context.env import NO_ENV, Env
@@ -116,7 +117,7 @@ def make_array(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
     def gather(env: Env, elements: list[Node], value: Any) -> list[Any]:
         out: list[Any] = []
-        for at, node in enumerate(elements):
+        for at, node in enumerate(stepwise(elements, env.pace) if has_args else elements):
             if at:
                 value = node.run(env)
             out.append(value if value.__class__ in DATUM_TYPES else convert_value(as_datum, env, value, node, path))
@@ -315,7 +316,7 @@ def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]
     for node in nodes:
         if node.term == Term.ARGS:
             values = convert_value(as_array, env, node.run(env), node, path)
-            out += [constant_node(value, path, value, node.determinism) for value in values]
+            out += [constant_node(value, path, value, node.determinism) for value in stepwise(values, env.pace)]
         else:
             out.append(node)
     spec = TERMS[id]
@@ -344,6 +345,8 @@ def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     def choose(env: Env, choices: list[Node], first: Any) -> Any:
         test = first
         for at in range(0, len(choices) - 1, 2):
+            if at >= STEP_ITEMS:
+                env.pace()
             if at:
                 test = choices[at].run(env)
             if test is True or (test is not False and convert_value(as_bool, env, test, choices[at], path)):
@@ -382,7 +385,7 @@ def _logic(id: Term, name: str, stops_at: bool) -> None:
 
         def decide(env: Env, choices: list[Node], value: Any) -> Any:
             last = len(choices) - 1
-            for at, node in enumerate(choices):
+            for at, node in enumerate(choices if last < STEP_ITEMS else stepwise(choices, env.pace)):
                 if at:
                     value = node.run(env)
                 truth = value if value.__class__ is bool else convert_value(as_bool, env, value, node, path)
@@ -432,7 +435,7 @@ def default(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             env.slots[producer_slot] = second
             if isinstance(fallback, Func):
                 env.slots[producer_slot] = _called(env, second)
-                return fallback.call(None if missing_error is None else missing_error.message)
+                return fallback.call(None if missing_error is None else missing_error.format_message(env.pace))
             return fallback
         except ReqlEmptyUserError:
             if missing_error is not None:

@@ -12,6 +12,7 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.keys import after_prefix, key_end, key_range
+from rewinddb.model.pacing import sort_stepwise, stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Table, TableSlice, as_string, check_array_size
 from rewinddb.reql.streams.row_sources import (
@@ -31,7 +32,6 @@ from rewinddb.reql.syntax.traits import INLINABLE, PROPAGATES_ROWS, SIZE_OF_FIRS
 from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.fields import FieldFunc
 from rewinddb.reql.terms.group import value_reader
-from rewinddb.reql.terms.sorting import sorted_indexes
 
 FIRST_SCAN_ENTRIES: Final = 8
 
@@ -110,9 +110,8 @@ class Distinct(Terminal):
         return {}
 
     def step(self, env: Env, accumulator: dict[Any, Any], rows: Rows) -> dict[Any, Any]:
-        hashable = order.hashable_key
-        for row in rows:
-            accumulator.setdefault(hashable(row), row)
+        for key, row in zip(order.hashable_keys(rows, env.pace), rows, strict=True):
+            accumulator.setdefault(key, row)
         check_array_size(env, len(accumulator))
         return accumulator
 
@@ -122,8 +121,10 @@ class Distinct(Terminal):
         kinds = set(map(type, accumulator))
         if kinds <= {int, float} or kinds <= {str}:
             return sorted(values)
-        keys = [key if key.__class__ is tuple else order.sort_key(key) for key in accumulator]
-        return [values[at] for at in sorted_indexes(env, keys)]
+        keys = [key if key.__class__ is tuple else order.sort_key(key) for key in stepwise(accumulator, env.pace)]
+        indexes = list(range(len(keys)))
+        sort_stepwise(indexes, keys, env.pace)
+        return [values[at] for at in indexes]
 
     def split_for_parallel_scan(self) -> tuple[Terminal, Terminal]:
         return PartialDistinct(), self

@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.pacing import sort_stepwise, stepwise
 from rewinddb.model.pseudo_binary import binary_bytes
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
@@ -157,10 +158,10 @@ def _filter(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(out, "array", is_name=True)
 
 
-def _contains_values(target: list[Any], items: list[Any]) -> bool:
+def _contains_values(env: Env, target: list[Any], items: list[Any]) -> bool:
     """Whether the array has all the values, counting duplicates."""
-    keys = list(map(order.hashable_key, items))
-    left = list(map(order.hashable_key, target))
+    keys = order.hashable_keys(items, env.pace)
+    left = order.hashable_keys(target, env.pace)
     return all(keys.count(key) >= left.count(key) for key in left)
 
 
@@ -174,10 +175,10 @@ def _contains(generator: CodeGenerator, node: Node) -> Expression:
     target = node.arguments[1]
     if len(node.arguments) > 2:
         values = ", ".join(generator.write(argument).code for argument in node.arguments[1:])
-        return Expression(f"contains_values([{values}], {_items(generator, node).code})", "bool")
+        return Expression(f"contains_values(env, [{values}], {_items(generator, node).code})", "bool")
     if target.term != Term.FUNC:
         value = generator.write(target)
-        call = "has_value(env, " if generator.is_loop_invariant(node.arguments[0]) else "search_array("
+        call = "has_value(env, " if generator.is_loop_invariant(node.arguments[0]) else "search_array(env, "
         return Expression(f"{call}{_items(generator, node).code}, {value.code})", "bool")
     function = _function(node)
     items = _items(generator, node)
@@ -189,8 +190,9 @@ def _contains(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(found, "bool", is_name=True)
 
 
-def _offsets_in(items: list[Any], target: Any) -> list[int]:
-    return [at for at, item in enumerate(items) if order.equal(item, target)]
+def _offsets_in(env: Env, items: list[Any], target: Any) -> list[int]:
+    pace = env.pace
+    return [at for at, item in enumerate(stepwise(items, pace)) if order.equal(item, target, pace)]
 
 
 def _offsets_by(generator: CodeGenerator, node: Node) -> Expression:
@@ -214,21 +216,21 @@ def _offsets_of(generator: CodeGenerator, node: Node) -> Expression:
     if node.arguments[1].term == Term.FUNC:
         return _offsets_by(generator, node)
     items, target = (generator.assign(generator.write(argument)) for argument in node.arguments)
-    return Expression(f"offsets_in({generator.guard(items, 'array').code}, {target.code})", "array")
+    return Expression(f"offsets_in(env, {generator.guard(items, 'array').code}, {target.code})", "array")
 
 
-def _keys_of(others: Any) -> frozenset[Any]:
+def _keys_of(env: Env, others: Any) -> frozenset[Any]:
     """Returns the key set for `_without`, or _NO_KEYS for a non-array."""
-    return frozenset(map(order.hashable_key, others)) if others.__class__ is list else _NO_KEYS
+    return frozenset(order.hashable_keys(others, env.pace)) if others.__class__ is list else _NO_KEYS
 
 
 _NO_KEYS: Final[frozenset[Any]] = frozenset({object()})
 
 
-def _without(items: list[Any], keys: frozenset[Any]) -> list[Any]:
+def _without(env: Env, items: list[Any], keys: frozenset[Any]) -> list[Any]:
     if keys is _NO_KEYS:
         raise Bailout
-    return [item for item in items if order.hashable_key(item) not in keys]
+    return [item for item, key in zip(items, order.hashable_keys(items, env.pace), strict=True) if key not in keys]
 
 
 RUNTIME_GLOBALS.update(offsets_in=_offsets_in, keys_of=_keys_of, without=_without)
@@ -241,9 +243,9 @@ def _difference(generator: CodeGenerator, node: Node) -> Expression:
         raise CannotGenerate
     items = _items(generator, node)
     keys = generator.hoist(
-        f"keys_of({generator.hoist(f'evaluate_hoisted(env, {generator.bind(node.arguments[1].run)})')})"
+        f"keys_of(env, {generator.hoist(f'evaluate_hoisted(env, {generator.bind(node.arguments[1].run)})')})"
     )
-    return Expression(f"without({items.code}, {keys})", "array")
+    return Expression(f"without(env, {items.code}, {keys})", "array")
 
 
 @emitter(Term.REDUCE)
@@ -359,21 +361,21 @@ def _sum_or_average(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(f"number({function}({column}))", "number")
 
 
-def _extreme(items: list[Any], values: list[Any], sign: int) -> Any:
+def _extreme(env: Env, items: list[Any], values: list[Any], sign: int) -> Any:
     """The first of the items with the least or the greatest value."""
     if not items or len(values) != len(items):
         raise Bailout
-    keys = order.sort_keys(values)
+    keys = order.sort_keys(values, env.pace)
     return items[keys.index(min(keys) if sign < 0 else max(keys))]
 
 
-def _sorted(items: list[Any], columns: list[tuple[list[Any], bool]]) -> list[Any]:
+def _sorted(env: Env, items: list[Any], columns: list[tuple[list[Any], bool]]) -> list[Any]:
     """Sorts the items by columns of values, most significant first."""
     indexes = list(range(len(items)))
     for values, is_descending in reversed(columns):
         if len(values) != len(items):
             raise Bailout  # missing values have their own sort position
-        indexes.sort(key=order.sort_keys(values).__getitem__, reverse=is_descending)
+        sort_stepwise(indexes, order.sort_keys(values, env.pace), env.pace, reverse=is_descending)
     return [items[index] for index in indexes]
 
 
@@ -386,7 +388,7 @@ def _min_or_max(generator: CodeGenerator, node: Node) -> Expression:
         raise CannotGenerate
     items = _items(generator, node)
     column = _column(generator, items, node.arguments[1] if len(node.arguments) == 2 else None)
-    return Expression(f"extreme_of({items.code}, {column}, {-1 if node.term == Term.MIN else 1})")
+    return Expression(f"extreme_of(env, {items.code}, {column}, {-1 if node.term == Term.MIN else 1})")
 
 
 @emitter(Term.ORDER_BY, streams=True)
@@ -399,7 +401,7 @@ def _order_by(generator: CodeGenerator, node: Node) -> Expression:
         is_descending = by.term == Term.DESC
         column = _column(generator, items, by.arguments[0] if by.term in (Term.ASC, Term.DESC) else by)
         columns.append(f"({column}, {is_descending})")
-    return Expression(f"sorted_by({items.code}, [{', '.join(columns)}])", "array")
+    return Expression(f"sorted_by(env, {items.code}, [{', '.join(columns)}])", "array")
 
 
 # ---- by position -----------------------------------------------------------------------------------------------

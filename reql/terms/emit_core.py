@@ -269,7 +269,7 @@ def _merge_layers(generator: CodeGenerator, merged: Expression, layers: list[Nod
                 merged = _merge_fields(generator, merged, layer_body.optargs)
             continue
         overlay = generator.call(layer, merged) if layer.term == Term.FUNC else generator.write(layer)
-        merged = Expression(f"merge({merged.code}, {generator.guard(overlay, 'object').code})", "object")
+        merged = Expression(f"merge({merged.code}, {generator.guard(overlay, 'object').code}, env.pace)", "object")
     return merged
 
 
@@ -285,7 +285,7 @@ def _merge_fields(generator: CodeGenerator, base: Expression, fields: dict[str, 
     merged = generator.assign(Expression(f"{{**{base.code}, {', '.join(parts)}}}", "object"))
     for key, code in inner:
         generator.emit(f"if {code}.__class__ is dict and {key!r} in {base.code}:")
-        generator.emit(f"    {merged.code}[{key!r}] = merge({base.code}[{key!r}], {code})")
+        generator.emit(f"    {merged.code}[{key!r}] = merge({base.code}[{key!r}], {code}, env.pace)")
     return merged
 
 
@@ -319,7 +319,7 @@ def _membership(generator: CodeGenerator, node: Node) -> str | None:
     if len(tests) < MIN_SET_VALUES or node.determinism or len({repr(subject.raw) for subject, _ in tests}) > 1:
         return None
     values = generator.hoist(f"value_set(env, {generator.bind([value for _, value in tests])})")
-    return f"(hashable_key({generator.write(tests[0][0]).code}) in {values})"
+    return f"(hashable_key({generator.write(tests[0][0]).code}, env.pace) in {values})"
 
 
 def _logic(term: Term, operator: str) -> None:

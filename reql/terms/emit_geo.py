@@ -60,8 +60,8 @@ def _relation_of(terms: tuple[Any, Any], env: Env, geometry: Any) -> Any:
     if geometry is FAILED:
         return None
     make, relate = terms
-    shape = make(geo.as_geometry_at(geometry, 0))
-    return lambda other: relate(shape, shapes.shape_of(geo.as_geometry_at(other, 1)))
+    shape = make(geo.as_geometry_at(geometry, 0), env.pace)
+    return lambda other: relate(shape, shapes.shape_of(geo.as_geometry_at(other, 1), env.pace), env.pace)
 
 
 def _distance_from(env: Env, geometry: Any, optargs: dict[str, Any]) -> DistanceFromPoint | None:

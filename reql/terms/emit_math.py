@@ -37,7 +37,7 @@ def _comparison(term: Term, sign: str, general_path: str) -> None:
         if left.kind == right.kind and left.kind in ("number", "string"):
             return Expression(f"({left.code} {sign} {right.code})", "bool")
         a, b = generator.assign(left).code, generator.assign(right).code
-        others = general_path.format(a=a, b=b)
+        others = general_path.format(a=a, b=b, pace=generator.hoist("env.pace"))
         for known, other in ((left, b), (right, a)):
             if known.kind in ("number", "string"):
                 classes = "in NUMBERS" if known.kind == "number" else "is str"
@@ -46,12 +46,12 @@ def _comparison(term: Term, sign: str, general_path: str) -> None:
         return Expression(f"({a} {sign} {b} if {fits} else {others})", "bool")
 
 
-_comparison(Term.EQ, "==", "equal({a}, {b})")
-_comparison(Term.NE, "!=", "(not equal({a}, {b}))")
-_comparison(Term.LT, "<", "(compare({a}, {b}) < 0)")
-_comparison(Term.LE, "<=", "(compare({a}, {b}) <= 0)")
-_comparison(Term.GT, ">", "(compare({a}, {b}) > 0)")
-_comparison(Term.GE, ">=", "(compare({a}, {b}) >= 0)")
+_comparison(Term.EQ, "==", "equal({a}, {b}, {pace})")
+_comparison(Term.NE, "!=", "(not equal({a}, {b}, {pace}))")
+_comparison(Term.LT, "<", "(compare({a}, {b}, {pace}) < 0)")
+_comparison(Term.LE, "<=", "(compare({a}, {b}, {pace}) <= 0)")
+_comparison(Term.GT, ">", "(compare({a}, {b}, {pace}) > 0)")
+_comparison(Term.GE, ">=", "(compare({a}, {b}, {pace}) >= 0)")
 
 
 # ---- arithmetic ------------------------------------------------------------------------------------------------

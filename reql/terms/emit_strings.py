@@ -86,7 +86,7 @@ def _pairs_of(env: Env, value: Any) -> Any:
 def _object_of(env: Env, value: Any) -> Any:
     if value.__class__ is not list:
         raise Bailout
-    return object_from(value)
+    return object_from(env, value)
 
 
 RUNTIME_GLOBALS.update(pairs_of=_pairs_of, object_of=_object_of, number_from=number_from, coerce_to=coerce_to)

@@ -12,6 +12,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import THE_TERM, ReqlError, ReqlOpFailedError
+from rewinddb.model.pacing import MaybeYield, never_yield
 from rewinddb.model.pseudo_geometry import validated
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
@@ -57,24 +58,24 @@ def _position(env: Env, datum: Any) -> Any:
 @term(Term.LINE, "line", "2..*", takes=(_as_position,), determinism=SINGLE_SERVER, lifts=ALL)
 def line(env: Env, *points: Any) -> dict[str, Any]:
     check_array_size(env, len(points))
-    return _valid(geo.line_of(list(points)))
+    return _valid(geo.line_of(points, env.pace), env.pace)
 
 
 @term(Term.POLYGON, "polygon", "3..*", takes=(_as_position,), determinism=SINGLE_SERVER, lifts=ALL)
 def polygon(env: Env, *points: Any) -> dict[str, Any]:
     check_array_size(env, len(points) + (points[0] != points[-1]))  # the ring is closed
-    return _valid(geo.polygon_of(list(points)))
+    return _valid(geo.polygon_of(points, env.pace), env.pace)
 
 
-def _valid(geometry: dict[str, Any]) -> dict[str, Any]:
-    shapes.validate(geometry)
+def _valid(geometry: dict[str, Any], pace: MaybeYield) -> dict[str, Any]:
+    shapes.validate(geometry, pace)
     return geometry
 
 
 @term(Term.GEOJSON, "geojson", "1", takes=(as_datum,), determinism=SINGLE_SERVER)
 def geojson(env: Env, value: Any) -> dict[str, Any]:
     """A geometry from a GeoJSON object, of which a `bbox` is dropped."""
-    shapes.validate(value)
+    shapes.validate(value, env.pace)
     if d.PTYPE_KEY in value:
         fail("GeoJSON object already had a $reql_type$ field.")
     fields = {key: member for key, member in value.items() if key != "bbox"}
@@ -91,7 +92,7 @@ def to_geojson(env: Env, geometry: dict[str, Any]) -> dict[str, Any]:
 @term(Term.FILL, "fill", "1", takes=(geo.as_geometry,), determinism=SINGLE_SERVER)
 def fill(env: Env, geometry: Any) -> dict[str, Any]:
     """The polygon within a line."""
-    return _valid(geo.polygon_of(geo.line_positions(geometry)))
+    return _valid(geo.polygon_of(geo.line_positions(geometry, env.pace), env.pace), env.pace)
 
 
 def _as_shell(env: Env, value: Any) -> Any:
@@ -103,12 +104,12 @@ def _as_shell(env: Env, value: Any) -> Any:
 @term(Term.POLYGON_SUB, "polygon_sub", "2", takes=(_as_shell,), determinism=SINGLE_SERVER)
 def polygon_sub(env: Env, outer: Any, inner: Any) -> dict[str, Any]:
     """A polygon with another one cut out of it."""
-    if not shapes.includes(shapes.polygon_of(outer), shapes.shape_of(inner)):
+    if not shapes.includes(shapes.polygon_of(outer, env.pace), shapes.shape_of(inner, env.pace), env.pace):
         fail("The second argument to `polygon_sub` is not contained in the first one.")
     if not inner["coordinates"]:
         fail_non_existence("Index out of bounds: 0")
     rings = [*outer["coordinates"], inner["coordinates"][0]]
-    return _valid({d.PTYPE_KEY: d.GEOMETRY, "type": "Polygon", "coordinates": rings})
+    return _valid({d.PTYPE_KEY: d.GEOMETRY, "type": "Polygon", "coordinates": rings}, env.pace)
 
 
 def _expect_shell(geometry: Any) -> None:
@@ -174,7 +175,9 @@ def distance(env: Env, first: Any, second: Any, **optargs: Any) -> int | float:
     unit = parse_unit(optargs)
     if geo.type_of(first) != "Point":
         first, second = second, first
-    return d.number(geodesy.distance(shapes.point_of(first), shapes.shape_of(second), on) * (1.0 / unit))
+    return d.number(
+        geodesy.distance(shapes.point_of(first), shapes.shape_of(second, env.pace), on, env.pace) * (1.0 / unit)
+    )
 
 
 @term(
@@ -199,17 +202,17 @@ def circle(env: Env, centre: Any, radius: float, **optargs: Any) -> dict[str, An
     middle, metres, filled = geo.point_argument(centre), radius * unit, optargs.get("fill", True)
     if vertices <= MAX_CACHED_VERTICES:
         return _circle(middle, metres, vertices, on, filled)
-    return _outlined(geodesy.circle(middle, metres, vertices, on, env.fibers.maybe_yield), filled)
+    return _outlined(geodesy.circle(middle, metres, vertices, on, env.fibers.maybe_yield), filled, env.pace)
 
 
 @lru_cache(maxsize=64)
 def _circle(centre: geo.Position, radius: float, vertices: int, on: geodesy.Ellipsoid, filled: bool) -> dict[str, Any]:
     """Cached, because a filter builds the same circle for every row."""
-    return _outlined(geodesy.circle(centre, radius, vertices, on), filled)
+    return _outlined(geodesy.circle(centre, radius, vertices, on), filled, never_yield)
 
 
-def _outlined(line: list[geo.Position], filled: bool) -> dict[str, Any]:
-    return _valid(geo.polygon_of(line) if filled else geo.line_of(line))
+def _outlined(line: list[geo.Position], filled: bool, pace: MaybeYield) -> dict[str, Any]:
+    return _valid(geo.polygon_of(line, pace) if filled else geo.line_of(line, pace), pace)
 
 
 # ---- predicates --------------------------------------------------------------------------------------------------
@@ -226,9 +229,9 @@ class _LazyShape:
         self._geometry = geometry
         self._shape: shapes.Shape | None = None
 
-    def shape(self) -> shapes.Shape:
+    def shape(self, pace: MaybeYield) -> shapes.Shape:
         if self._shape is None:
-            self._shape = shapes.cached_shape_of(geo.as_geometry_at(self._geometry, 1))
+            self._shape = shapes.cached_shape_of(geo.as_geometry_at(self._geometry, 1), pace)
         return self._shape
 
 
@@ -245,7 +248,7 @@ class _LazyShape:
 )
 def intersects(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
     other = _LazyShape(geometry)
-    return lambda obj: shapes.intersects(shapes.shape_of(_geometry(obj)), other.shape())
+    return lambda obj: shapes.intersects(shapes.shape_of(_geometry(obj), env.pace), other.shape(env.pace), env.pace)
 
 
 @obj_or_seq(
@@ -261,7 +264,7 @@ def intersects(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
 )
 def includes(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
     other = _LazyShape(geometry)
-    return lambda obj: shapes.includes(shapes.polygon_of(_geometry(obj)), other.shape())
+    return lambda obj: shapes.includes(shapes.polygon_of(_geometry(obj), env.pace), other.shape(env.pace), env.pace)
 
 
 def _geometry(obj: dict[str, Any]) -> Any:

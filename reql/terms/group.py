@@ -10,6 +10,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.keys import key_end, key_from_bytes
+from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.reql.compilation.index_functions import compile_function, index_values, values_in_index
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
@@ -57,19 +58,20 @@ class Group(Operation):
     def partition(self, env: Env, rows: Rows, columns: list[list[Any]]) -> Groups:
         """The groups of rows whose values are in columns, one column for each function."""
         groups: Groups = {}
+        pace = env.pace
         max_groups_per_row = 1  # groups of one row
         if self._multi:
             for row, values in zip(rows, zip(*columns, strict=True), strict=True):
                 keys = set()
-                for group in _combinations(values):
-                    keys.add(_put(groups, group, row))
+                for group in paced(_combinations(values), pace):
+                    keys.add(_put(groups, group, row, pace))
                     if len(keys) >= env.array_limit:  # check early; the number of combinations can be huge
                         check_group_count(env, len(keys))
                 max_groups_per_row = max(max_groups_per_row, len(keys))
         elif len(columns) == 1:
             hashable = order.hashable_key
             for row, group in zip(rows, columns[0], strict=True):
-                key = group if group.__class__ is str else hashable(group)
+                key = group if group.__class__ is str else hashable(group, pace)
                 found = groups.get(key)
                 if found is None:
                     groups[key] = (group, [row])
@@ -77,15 +79,15 @@ class Group(Operation):
                     found[1].append(row)
         else:
             for row, values in zip(rows, zip(*columns, strict=True), strict=True):
-                _put(groups, list(values), row)
+                _put(groups, list(values), row, pace)
         if rows:
             check_group_count(env, max_groups_per_row if self._is_stored else len(groups))
         return groups
 
 
-def _put(groups: Groups, group: Any, row: Any) -> Any:
+def _put(groups: Groups, group: Any, row: Any, pace: MaybeYield) -> Any:
     """Adds a row to its group, and returns the group's key."""
-    key = order.hashable_key(group)
+    key = order.hashable_key(group, pace)
     found = groups.get(key)
     if found is None:
         groups[key] = (group, [row])
@@ -259,4 +261,4 @@ def ungroup(env: Env, value: Any) -> list[Any]:
         error.at = 0
         raise error
     check_array_size(env, len(grouped.groups))
-    return [{"group": group, "reduction": reduction} for group, reduction in grouped.items()]
+    return [{"group": group, "reduction": reduction} for group, reduction in grouped.items(env.pace)]

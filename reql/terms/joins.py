@@ -405,7 +405,7 @@ class EqJoin(Stream):
         """Applies `zip` to the most recent rows."""
         if not self.is_plain:
             return _zipped(env, rows)
-        return [merge_plain(row["left"], row["right"]) for row in rows]
+        return [merge_plain(row["left"], row["right"], env.pace) for row in rows]
 
     def close(self) -> None:
         self.inner.close()
@@ -444,14 +444,14 @@ def eq_join(env: Env, value: Any, by: Any, table: Any, *, path: Path, ordered: b
 
 
 def _zipped(env: Env, rows: Rows) -> Rows:
-    return [_zip_row(row) for row in rows]
+    return [_zip_row(env, row) for row in rows]
 
 
-def _zip_row(row: Any) -> Any:
+def _zip_row(env: Env, row: Any) -> Any:
     expect(row, "OBJECT")
     if "left" not in row:
         fail("ZIP can only be called on the result of a join.")
-    return merge(row["left"], row["right"]) if "right" in row else row["left"]
+    return merge(row["left"], row["right"], env.pace) if "right" in row else row["left"]
 
 
 @term(Term.ZIP, "zip", "1", needs_path=True, traits=PROPAGATES_ROWS)

@@ -16,6 +16,7 @@ from rewinddb.model import order
 from rewinddb.model import pseudo_time as times
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
 from rewinddb.model.json_size import check_size
+from rewinddb.model.pacing import MaybeYield, stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_bool, as_datum, as_integer, as_number, check_array_size
@@ -51,7 +52,12 @@ def _chain(
 ) -> None:
     """Declares a variadic term. `fast` handles two arguments of the same Python type from `kinds`."""
     spec = TermSpec(
-        id, id.name, int(args[0]), None, (as_datum,), body=lambda env, first, *others: loop(env, first, iter(others))
+        id,
+        id.name,
+        int(args[0]),
+        None,
+        (as_datum,),
+        body=lambda env, first, *others: loop(env, first, iter(stepwise(others, env.pace))),
     )
 
     @special(id, id.name, args, traits=INLINABLE | traits, lifts=ALL)
@@ -105,13 +111,13 @@ def _chain_runner(
 
 
 def _comparison(
-    id: Term, holds: Callable[[Any, Any], bool], fast: Callable[[Any, Any], Any], inverted: bool = False
+    id: Term, holds: Callable[[Any, Any, MaybeYield], bool], fast: Callable[[Any, Any], Any], inverted: bool = False
 ) -> None:
     """Declares a short-circuiting term that is true if `holds` is true for each adjacent pair."""
 
     def loop(env: Env, left: Any, others: Iterator[Any]) -> bool:
         for right in others:
-            if not holds(left, right):
+            if not holds(left, right, env.pace):
                 return inverted
             left = right
         return not inverted
@@ -121,10 +127,10 @@ def _comparison(
 
 _comparison(Term.EQ, order.equal, operator.eq)
 _comparison(Term.NE, order.equal, operator.ne, inverted=True)
-_comparison(Term.LT, lambda left, right: order.compare(left, right) < 0, operator.lt)
-_comparison(Term.LE, lambda left, right: order.compare(left, right) <= 0, operator.le)
-_comparison(Term.GT, lambda left, right: order.compare(left, right) > 0, operator.gt)
-_comparison(Term.GE, lambda left, right: order.compare(left, right) >= 0, operator.ge)
+_comparison(Term.LT, lambda left, right, pace: order.compare(left, right, pace) < 0, operator.lt)
+_comparison(Term.LE, lambda left, right, pace: order.compare(left, right, pace) <= 0, operator.le)
+_comparison(Term.GT, lambda left, right, pace: order.compare(left, right, pace) > 0, operator.gt)
+_comparison(Term.GE, lambda left, right, pace: order.compare(left, right, pace) >= 0, operator.ge)
 
 # ---- arithmetic ------------------------------------------------------------------------------------------------
 

@@ -33,6 +33,7 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
 )
 from rewinddb.model.index_function import Fields
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
@@ -296,7 +297,7 @@ class ObjectTermPlan:
         if spread and not self._spec.takes_count(len(values) + 1):
             raise ReqlQueryLogicError(f"Expected {self._spec.arity()} but found {len(values) + 1}.", self.path)
         kinds = self._kinds
-        for at, value in enumerate(values):
+        for at, value in enumerate(stepwise(values, env.pace) if spread else values):
             kind = kinds[at] if at < len(kinds) else kinds[-1]
             if kind is not None:
                 producer = producers[at]

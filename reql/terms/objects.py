@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlNonExistenceError, ReqlQueryLogicError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
@@ -174,9 +175,9 @@ def _too_many(env: Env, paths: tuple[Any, ...]) -> Callable[[dict[str, Any]], An
 def pluck(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     if len(paths) > env.array_limit:
         return _too_many(env, paths)
-    if all(path.__class__ is str for path in paths):
-        return lambda obj: {key: obj[key] for key in paths if key in obj}
-    return projector(parse_paths(list(paths)))
+    if {str}.issuperset(map(type, paths)):
+        return lambda obj: {key: obj[key] for key in stepwise(paths, env.pace) if key in obj}
+    return projector(parse_paths(list(paths), env.pace), env)
 
 
 @obj_or_seq(
@@ -189,7 +190,7 @@ def pluck(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
 def without(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     if len(paths) > env.array_limit:
         return _too_many(env, paths)
-    return unprojector(parse_paths(list(paths)))
+    return unprojector(parse_paths(list(paths), env.pace), env)
 
 
 @obj_or_seq(
@@ -203,8 +204,8 @@ def has_fields(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     """Whether the object has all of the fields, and none of them null."""
     if len(paths) > env.array_limit:
         return _too_many(env, paths)
-    spec = parse_paths(list(paths))
-    return lambda obj: has_paths(obj, spec)
+    spec = parse_paths(list(paths), env.pace)
+    return lambda obj: has_paths(obj, spec, env.pace)
 
 
 @special(Term.WITH_FIELDS, "with_fields", "1..*", traits=PROPAGATES_ROWS | PASSES_CHANGES | SIZE_OF_FIRST)
@@ -230,20 +231,22 @@ def with_fields(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 )
 def merge(env: Env, *layers: Any) -> Callable[[dict[str, Any]], Any]:
     """Merges objects, or the results of functions of the merged object so far, into the object."""
-    if all(map(_is_flat, layers)):
-        together = {key: value for layer in layers for key, value in layer.items()}
+    if all(map(_is_flat, stepwise(layers, env.pace))):
+        together: dict[str, Any] = {}
+        for layer in layers:
+            together |= layer
         return lambda obj: {**obj, **together}
 
     def merge_one(obj: dict[str, Any]) -> Any:
         merged: Any = obj
-        for at, layer in enumerate(layers, 1):
+        for at, layer in enumerate(stepwise(layers, env.pace), 1):
             over = layer.datum(merged) if isinstance(layer, Func) else _as_layer(env, layer, at)
             try:
                 d.check_mergeable(over)
             except ReqlQueryLogicError as error:
                 error.at = at
                 raise
-            merged = d.merge(merged, over)
+            merged = d.merge(merged, over, env.pace)
         return merged
 
     return merge_one
@@ -251,11 +254,7 @@ def merge(env: Env, *layers: Any) -> Callable[[dict[str, Any]], Any]:
 
 def _is_flat(layer: Any) -> bool:
     """Whether the layer only sets scalar fields, with no nested values or literals."""
-    return (
-        layer.__class__ is dict
-        and d.PTYPE_KEY not in layer
-        and not any(value.__class__ is dict or value.__class__ is list for value in layer.values())
-    )
+    return layer.__class__ is dict and d.PTYPE_KEY not in layer and {dict, list}.isdisjoint(map(type, layer.values()))
 
 
 def _as_layer(env: Env, layer: Any, at: int) -> Any:
@@ -302,7 +301,7 @@ def object_(env: Env, *items: Any) -> dict[str, Any]:
     if len(items) % 2:
         fail(f"OBJECT expects an even number of arguments (but found {len(items)}).")
     out: dict[str, Any] = {}
-    for at in range(0, len(items), 2):
+    for at in stepwise(range(0, len(items), 2), env.pace):
         key, value = (
             convert_argument(as_string, env, items[at], at),
             convert_argument(as_datum, env, items[at + 1], at + 1),

@@ -11,25 +11,27 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
+from rewinddb.model.pacing import STEP_ITEMS, MaybeYield, never_yield, stepwise
+from rewinddb.reql.context.env import Env
 
 PathSpec = str | list[Any] | dict[str, Any]
 """str, list of specs, or dict of specs; never a list of one (it is that one)."""
 
 
-def parse_paths(raw: Any) -> PathSpec:
+def parse_paths(raw: Any, pace: MaybeYield = never_yield) -> PathSpec:
     """The spec of a datum; raises `Invalid path argument ...`."""
     if raw.__class__ is str:
         return str(raw)
     if raw.__class__ is list:
-        specs = [parse_paths(item) for item in raw]
+        specs = [parse_paths(item, pace) for item in stepwise(raw, pace)]
     elif d.is_object(raw):
         whole = [key for key in sorted(raw) if raw[key] is True]
-        inner = {key: parse_paths(raw[key]) for key in sorted(raw) if raw[key] is not True}
+        inner = {key: parse_paths(raw[key], pace) for key in stepwise(sorted(raw), pace) if raw[key] is not True}
         if not whole:
             return inner
         specs = [*whole, *([inner] if inner else [])]
     else:
-        raise ReqlQueryLogicError(f"Invalid path argument `{d.print_datum(raw)}`.")
+        raise ReqlQueryLogicError(f"Invalid path argument `{d.print_datum(raw, pace)}`.")
     return specs[0] if len(specs) == 1 else specs
 
 
@@ -98,38 +100,40 @@ def _remove(out: dict[str, Any], spec: PathSpec) -> None:
                     continue  # a value without fields is kept
 
 
-def projector(spec: PathSpec) -> Callable[[Any], Any]:
+def projector(spec: PathSpec, env: Env) -> Callable[[Any], Any]:
     """`project` with this spec, for many objects."""
-    steps = _steps(spec, projector)
+    steps = _steps(spec, projector, env)
+    is_long = len(steps) >= STEP_ITEMS
 
     def pick(obj: Any) -> Any:
         if obj.__class__ is not dict or d.PTYPE_KEY in obj:
             return project(obj, spec)
         out = {}
-        for name, inside in steps:
+        for name, inside in stepwise(steps, env.pace) if is_long else steps:
             if name in obj:
                 if inside is None:
                     out[name] = obj[name]
                 else:
-                    _apply_nested(inside, obj[name], out, name)
+                    _apply_nested(env, inside, obj[name], out, name)
         return out
 
     return pick
 
 
-def unprojector(spec: PathSpec) -> Callable[[Any], Any]:
+def unprojector(spec: PathSpec, env: Env) -> Callable[[Any], Any]:
     """`unproject` with this spec, for many objects."""
-    steps = _steps(spec, unprojector)
+    steps = _steps(spec, unprojector, env)
+    is_long = len(steps) >= STEP_ITEMS
 
     def drop(obj: Any) -> Any:
         if obj.__class__ is not dict or d.PTYPE_KEY in obj:
             return unproject(obj, spec)
         out = {**obj}
-        for name, inside in steps:
+        for name, inside in stepwise(steps, env.pace) if is_long else steps:
             if inside is None:
                 out.pop(name, None)
             elif name in out:
-                _apply_nested(inside, out[name], out, name)
+                _apply_nested(env, inside, out[name], out, name)
         return out
 
     return drop
@@ -138,31 +142,31 @@ def unprojector(spec: PathSpec) -> Callable[[Any], Any]:
 _Steps = list[tuple[str, Callable[[Any], Any] | None]]
 
 
-def _steps(spec: PathSpec, inside: Callable[[PathSpec], Callable[[Any], Any]]) -> _Steps:
+def _steps(spec: PathSpec, inside: Callable[[PathSpec, Env], Callable[[Any], Any]], env: Env) -> _Steps:
     """Flattens a spec to (field name, function for its value) steps. None selects the whole field."""
     if spec.__class__ is str:
         return [(str(spec), None)]
     if spec.__class__ is list:
-        return [step for one in spec for step in _steps(one, inside)]
+        return [step for one in stepwise(spec, env.pace) for step in _steps(one, inside, env)]
     assert isinstance(spec, dict)
-    return [(name, inside(inner)) for name, inner in spec.items()]
+    return [(name, inside(inner, env)) for name, inner in stepwise(spec.items(), env.pace)]
 
 
-def _apply_nested(inside: Callable[[Any], Any], value: Any, out: dict[str, Any], name: str) -> None:
+def _apply_nested(env: Env, inside: Callable[[Any], Any], value: Any, out: dict[str, Any], name: str) -> None:
     """Sets a field to `inside` applied to a value or its elements. Does nothing for a value without fields."""
     try:
-        out[name] = list(map(inside, value)) if value.__class__ is list else inside(value)
+        out[name] = list(map(inside, stepwise(value, env.pace))) if value.__class__ is list else inside(value)
     except ReqlError:
         return
 
 
-def has_paths(datum: Any, spec: PathSpec) -> bool:
+def has_paths(datum: Any, spec: PathSpec, pace: MaybeYield = never_yield) -> bool:
     """Whether all selected fields exist and are not null."""
     if spec.__class__ is list:
-        return all(has_paths(datum, one) for one in spec)
+        return all(has_paths(datum, one, pace) for one in stepwise(spec, pace))
     if not d.is_object(datum):
         return spec == {}
     if spec.__class__ is str:
         return datum.get(spec) is not None
     assert isinstance(spec, dict)
-    return all(key in datum and has_paths(datum[key], inner) for key, inner in spec.items())
+    return all(key in datum and has_paths(datum[key], inner, pace) for key, inner in stepwise(spec.items(), pace))

@@ -14,6 +14,7 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlEmptyUserError, ReqlError, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
+from rewinddb.model.pacing import MaybeYield, stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_condition, presence_condition
 from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets
@@ -22,6 +23,7 @@ from rewinddb.reql.planner.table_indexes import TableIndexes
 from rewinddb.reql.runtime.partial_decoding import fields_read
 from rewinddb.reql.runtime.row_code import USE_FALLBACK
 from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, as_datum, yielding_rows
+from rewinddb.reql.syntax.chunk_size import MAX_ROWS
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
@@ -86,8 +88,10 @@ class Predicate:
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
         if not _are_plain_objects(rows):
-            return [row for row in rows if self.holds(row)]
+            return [row for row in stepwise(rows, self.func.env.pace) if self.holds(row)]
         for key, expected in fields:
+            if len(rows) > MAX_ROWS:  # an array in generated code, which is not divided into chunks
+                self.func.env.pace()
             rows = [row for row in rows if row.get(key) == expected]
             if expected.__class__ is not str:
                 rows = [row for row in rows if row[key].__class__ is not bool]
@@ -164,7 +168,7 @@ class Predicate:
             return self._decide(error)
 
     def _matches(self, pattern: dict[str, Any], row: Any) -> bool:
-        result = matches(pattern, row, self.func.path)
+        result = matches(pattern, row, self.func.path, self.func.env.pace)
         if result.__class__ is bool:
             return result
         if self._default is None:
@@ -259,7 +263,7 @@ def _flat_fields(pattern: Any) -> list[tuple[str, Any]] | None:
 _FLAT: Final = frozenset({str, int, float})
 
 
-def matches(pattern: dict[str, Any], row: Any, path: Path) -> bool | str:
+def matches(pattern: dict[str, Any], row: Any, path: Path, pace: MaybeYield) -> bool | str:
     """Returns whether the row matches the pattern, or the name of the first attribute that it lacks.
 
     `path` is that of the function that produced the pattern. Its parent is blamed for rows that are not objects.
@@ -267,23 +271,23 @@ def matches(pattern: dict[str, Any], row: Any, path: Path) -> bool | str:
     if pattern.get(d.PTYPE_KEY) == d.LITERAL:
         if "value" not in pattern:
             raise ReqlNonExistenceError(f"No attribute `value` in object:\n{d.print_datum(pattern)}", path[:-1])
-        return order.equal(pattern["value"], row)
+        return order.equal(pattern["value"], row, pace)
     if pattern and not d.is_object(row):
         try:
             d.expect(row, "OBJECT")
         except ReqlError as error:
             error.path = path[:-1]
             raise
-    for key in sorted(pattern) if len(pattern) > 1 else pattern:
+    for key in stepwise(sorted(pattern), pace) if len(pattern) > 1 else pattern:
         expected = pattern[key]
         found = row.get(key, _MISSING)
         if found is _MISSING:
             return key
         if expected.__class__ is dict and d.is_object(expected) and d.is_object(found):
-            result = matches(expected, found, path)
+            result = matches(expected, found, path, pace)
             if result is not True:
                 return result
-        elif not order.equal(found, expected):
+        elif not order.equal(found, expected, pace):
             return False
     return True
 

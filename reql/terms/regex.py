@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 import re2
@@ -21,6 +21,8 @@ from rewinddb.reql.syntax.traits import ALL, RETURNS_OBJECT, SIZE_UNKNOWN
 MAX_PATTERN_BYTES: Final = 128 << 10
 MAX_GROUPS_BYTES: Final = 64 << 20  # a search records each group's offsets for each program step
 MAX_WORK: Final = 500_000_000  # program steps times text bytes; 10 s for a worst-case pattern
+MAX_SEARCH_S: Final = 10.0  # the projected CPU time of a search beyond `MAX_WORK`
+MIN_MEASURED_S: Final = 1.0  # before a projection counts, since RE2 first has to build its automaton
 MIN_THREADED_WORK: Final = 1_000_000
 
 
@@ -35,15 +37,35 @@ class _Pattern:
         self.steps: int = compiled.programsize
 
 
-def _check_work(pattern: _Pattern, size: int) -> int:
-    """Estimates the cost of searching `size` bytes. Raises a resource limit error if it is too high."""
+def _max_work(pattern: _Pattern, size: int) -> int:
+    """Returns the cost of searching `size` bytes in the worst case. Raises if the groups take too much memory."""
     steps, groups = pattern.steps, pattern.groups
     if 16 * steps * groups > MAX_GROUPS_BYTES:
         fail_limit(f"The regular expression has too many groups ({groups}) for its size ({steps} steps).")
-    work: int = steps * size * (50 + groups) // 50
-    if work > MAX_WORK:
-        fail_limit(f"The regular expression is too large ({steps} steps) to search {size} bytes with it.")
-    return work
+    return steps * size * (50 + groups) // 50
+
+
+def _check_speed(env: Env, pattern: _Pattern, raw: bytes, work: int) -> None:
+    """Raises unless a search is fast enough, going by searches of the parts of its text.
+
+    A search cannot be interrupted. RE2 nearly always needs one pass, whatever the pattern's size, but only a trial can
+    tell. An index function or write hook has no threads, and must decide alike on all servers, so it assumes the worst.
+    """
+    message = f"The regular expression is too large ({pattern.steps} steps) to search {len(raw)} bytes with it."
+    threads, cpu_s = env.world.threads, 0.0
+    if threads is None:
+        fail_limit(message)
+
+    def measure(part: bytes) -> float:
+        start_s = env.world.cpu_seconds()
+        pattern.search(part)
+        return env.world.cpu_seconds() - start_s
+
+    size = len(raw) * MAX_WORK // (4 * work) + 1
+    for start in range(0, len(raw), size):
+        cpu_s += threads.run(env, partial(measure, raw[start : start + size]))
+        if cpu_s > max(MIN_MEASURED_S, MAX_SEARCH_S * (start + size) / len(raw)):
+            fail_limit(message)
 
 
 @lru_cache(maxsize=1000)
@@ -62,7 +84,10 @@ def _pattern(text: str) -> _Pattern:
 
 
 def _search(env: Env, pattern: _Pattern, raw: bytes) -> Any:
-    if _check_work(pattern, len(raw)) < MIN_THREADED_WORK or env.world.threads is None:
+    work = _max_work(pattern, len(raw))
+    if work > MAX_WORK:
+        _check_speed(env, pattern, raw, work)
+    if work < MIN_THREADED_WORK or env.world.threads is None:
         return pattern.search(raw)
     return env.world.threads.run(env, lambda: pattern.search(raw))
 
@@ -128,7 +153,7 @@ def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
 def _general_searcher(env: Env, pattern: str) -> Callable[[str], bool]:
     compiled = _pattern(pattern)
     check_array_size(env, compiled.groups)
-    has_little_work = _check_work(compiled, SHORT_TEXT_LENGTH) < MIN_THREADED_WORK
+    has_little_work = _max_work(compiled, SHORT_TEXT_LENGTH) < MIN_THREADED_WORK
     search = compiled.search
 
     def does_match(text: str) -> bool:

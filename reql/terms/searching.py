@@ -7,6 +7,7 @@ from typing import Any
 
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.cursor import wait_for_changes
 from rewinddb.reql.runtime.partial_decoding import fields_read
@@ -50,7 +51,7 @@ def contains(env: Env, value: Any, *targets: Any) -> bool:
     funcs = [target for target in targets if isinstance(target, Func)]
     data = [
         convert_argument(as_datum, env, target, at)
-        for at, target in enumerate(targets, 1)
+        for at, target in enumerate(stepwise(targets, env.pace), 1)
         if not isinstance(target, Func)
     ]
     try:
@@ -58,12 +59,12 @@ def contains(env: Env, value: Any, *targets: Any) -> bool:
             if value.__class__ is list and value:
                 env.fibers.maybe_yield()
                 return has_value(env, value, data[0])
-            return any(search(rows, data[0]) for rows in stream.chunks(env))
+            return any(search(env, rows, data[0]) for rows in stream.chunks(env))
         if len(funcs) == 1 and not data:
             return _contains_match(env, stream, funcs[0])
         for rows in stream.chunks(env):
             for row in yielding_rows(env, rows):
-                _drop_first(data, [order.equal(target, row) for target in data])
+                _drop_first(data, [order.equal(target, row, env.pace) for target in stepwise(data, env.pace)])
                 _drop_first(funcs, (as_bool(env, func.datum(row)) for func in funcs))
                 if not data and not funcs:
                     return True
@@ -140,6 +141,6 @@ def offsets_of(env: Env, value: Any, target: Any, *, path: Path) -> Any:
         datum = convert_argument(as_datum, env, target, 1)
 
         def holds(row: Any) -> bool:
-            return order.equal(row, datum)
+            return order.equal(row, datum, env.pace)
 
     return materialize_if_array(env, OffsetStream(ungrouped_stream(env, value), holds, path))

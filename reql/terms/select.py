@@ -10,6 +10,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pacing import stepwise
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
@@ -217,7 +218,7 @@ def _lazy_get(env: Env, table: Table, key: Any) -> SingleSelection:
     if source.__class__ is not StoredTable:
         return get(env, table, key)  # type: ignore[no-any-return]
     try:
-        stored_key = primary_key_bytes(key)
+        stored_key = primary_key_bytes(key, env.pace)
     except ReqlError as error:
         return _failing_selection(table, key, error)
     source.traffic.read += 1
@@ -249,7 +250,7 @@ def _failing_selection(table: Table, key: Any, error: ReqlError) -> SingleSelect
     lifts=ALL,
 )
 def get_all(env: Env, table: Table, *keys: Any, index: str | None = None) -> Selection:
-    for at, key in enumerate(keys, 1):
+    for at, key in enumerate(stepwise(keys, env.pace), 1):
         if d.is_ptype(key, "GEOMETRY"):
             fail("Cannot use a geospatial index with `get_all`. Use `get_intersecting` instead.", at)
         if key is None:

@@ -6,14 +6,13 @@ that it is evaluated only where the order depends on it.
 
 from __future__ import annotations
 
-import heapq
-import itertools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cmp_to_key
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
+from rewinddb.model.pacing import MaybeYield, sort_stepwise, stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.streams.row_sources import Rows
@@ -21,8 +20,6 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, SINGLE_SERVER, fail
 from rewinddb.reql.terms.fields import ABSENT, each_or, func_or_field
-
-ROWS_PER_RUN: Final = 4096  # rows sorted between two yields; a few milliseconds
 
 
 class SortKey(NamedTuple):
@@ -112,25 +109,14 @@ class Sorter:
         assert self._columns is not None
         indexes = list(range(len(self._kept)))
         for column, sort_key in zip(reversed(self._columns), reversed(self._sort_keys), strict=True):
-            indexes.sort(key=_keys(column).__getitem__, reverse=sort_key.descending)
+            pace = sort_key.func.env.pace
+            sort_stepwise(indexes, _keys(column, pace), pace, reverse=sort_key.descending)
         return indexes
 
     def _cut(self, indexes: list[int]) -> None:
         assert self._columns is not None
         self._kept = [self._kept[index] for index in indexes]
         self._columns = [[column[index] for index in indexes] for column in self._columns]
-
-
-def sorted_indexes(env: Env, keys: list[Any]) -> Iterator[int]:
-    """Yields the indexes of the keys in sorted order, yielding to the scheduler since tuples compare slowly."""
-    runs = []
-    for at in range(0, len(keys), ROWS_PER_RUN):
-        runs.append(sorted(range(at, min(at + ROWS_PER_RUN, len(keys))), key=keys.__getitem__))
-        env.fibers.maybe_yield()
-    merged = heapq.merge(*runs, key=keys.__getitem__)
-    while indexes := list(itertools.islice(merged, ROWS_PER_RUN)):
-        yield from indexes
-        env.fibers.maybe_yield()
 
 
 def sort_rows(rows: Rows, sort_keys: list[SortKey]) -> Rows:
@@ -140,11 +126,11 @@ def sort_rows(rows: Rows, sort_keys: list[SortKey]) -> Rows:
     return sorter.rows()
 
 
-def _keys(values: list[Any]) -> Any:
+def _keys(values: list[Any], pace: MaybeYield) -> Any:
     if ABSENT not in values:
-        return order.sort_keys(values)
-    following = iter(order.sort_keys([value for value in values if value is not ABSENT]))
-    return [(0,) if value is ABSENT else (1, next(following)) for value in values]
+        return order.sort_keys(values, pace)
+    following = iter(order.sort_keys([value for value in values if value is not ABSENT], pace))
+    return [(0,) if value is ABSENT else (1, next(following)) for value in stepwise(values, pace)]
 
 
 def compare_rows(sort_keys: list[SortKey]) -> Callable[[Any, Any], int]:
@@ -152,11 +138,12 @@ def compare_rows(sort_keys: list[SortKey]) -> Callable[[Any, Any], int]:
 
     def compare(left: Any, right: Any) -> int:
         for func, descending in sort_keys:
+            func.env.pace()
             first, second = _value(func, left), _value(func, right)
             if first is ABSENT or second is ABSENT:
                 sign = (second is ABSENT) - (first is ABSENT)
             else:
-                sign = order.compare(first, second)
+                sign = order.compare(first, second, func.env.pace)
             if sign:
                 return -sign if descending else sign
         return 0

@@ -12,6 +12,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, ReqlNonExistenceError
 from rewinddb.model.json_size import check_size
+from rewinddb.model.pacing import MaybeYield, paced, stepwise
 from rewinddb.model.rethinkdb import rapidjson
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import as_datum, as_integer, as_string, check_array_size, wrong_type
@@ -53,33 +54,33 @@ def split(env: Env, text: str, separator: str | None = None, max_splits: int = -
     if max_splits < 0:
         max_splits = env.array_limit  # one part too many is enough to know that there are too many
     if separator is None:
-        parts = _words(text, max_splits)
+        parts = _words(text, max_splits, env.pace)
     elif separator == "":
-        parts = _characters(text, max_splits)
+        parts = _characters(text, max_splits, env.pace)
     else:
         parts = text.split(separator, max_splits)
     check_array_size(env, len(parts))
     return parts
 
 
-def _words(text: str, max_splits: int) -> list[str]:
+def _words(text: str, max_splits: int, pace: MaybeYield) -> list[str]:
     if len(text) <= max_splits:  # then there are fewer words than the limit
         return _WORD.findall(text)
     parts: list[str] = []
-    for word in _WORD.finditer(text):
+    for word in paced(_WORD.finditer(text), pace):
         if len(parts) == max_splits:
             return [*parts, text[word.start() :]]
         parts.append(word[0])
     return parts
 
 
-def _characters(text: str, max_splits: int) -> list[str]:
+def _characters(text: str, max_splits: int, pace: MaybeYield) -> list[str]:
     """Splits into characters with their combining marks. After `max_splits` parts, the rest is one part."""
     if text.isascii():
         return list(text) if len(text) <= max_splits else [*text[:max_splits], text[max_splits:]]
     parts: list[str] = []
     begin = 0
-    for at in range(1, len(text) + 1):
+    for at in stepwise(range(1, len(text) + 1), pace):
         if at < len(text) and unicodedata.category(text[at]).startswith("M"):
             continue
         if len(parts) == max_splits:
@@ -91,9 +92,6 @@ def _characters(text: str, max_splits: int) -> list[str]:
 
 # ---- case and templates ----------------------------------------------------------------------------------------
 
-_LOWER: Final = re.compile("[a-z]+")
-_UPPER: Final = re.compile("[A-Z]+")
-
 
 @term(
     Term.UPCASE,
@@ -104,8 +102,8 @@ _UPPER: Final = re.compile("[A-Z]+")
     result_kind="string",
 )
 def upcase(env: Env, text: str) -> str:
-    """Only ASCII letters change."""
-    return text.upper() if text.isascii() else _LOWER.sub(lambda found: found[0].upper(), text)
+    """Only ASCII letters change, as in `bytes.upper`."""
+    return text.upper() if text.isascii() else text.encode().upper().decode()
 
 
 @term(
@@ -117,7 +115,7 @@ def upcase(env: Env, text: str) -> str:
     result_kind="string",
 )
 def downcase(env: Env, text: str) -> str:
-    return text.lower() if text.isascii() else _UPPER.sub(lambda found: found[0].lower(), text)
+    return text.lower() if text.isascii() else text.encode().lower().decode()
 
 
 @term(Term.FORMAT, "format", "2", takes=(as_string, as_datum))
@@ -126,7 +124,7 @@ def format_(env: Env, template: str, fields: Any) -> str:
     out: list[str] = []
     known: dict[str, str] = {}
     at = size = 0
-    for tag in _BRACE.finditer(template):
+    for tag in paced(_BRACE.finditer(template), env.pace):
         if tag.start() < at:
             continue  # inside a tag that was already read
         out.append(template[at : tag.start()])
@@ -165,7 +163,7 @@ def _field_text(env: Env, fields: Any, name: str) -> str:
     if not d.is_object(fields):
         d.expect(fields, "OBJECT")
     if name not in fields:
-        raise ReqlNonExistenceError(f"No attribute `{name}` in object:\n{d.print_datum(fields)}")
+        raise ReqlNonExistenceError(f"No attribute `{name}` in object:\n{d.print_datum(fields, env.pace)}")
     text: str = coerce_to(env, fields[name], "STRING")
     return text
 
@@ -181,7 +179,7 @@ def json_(env: Env, text: str) -> Any:
     if len(text) > MAX_JSON_VALUES and sum(map(text.count, ",[{")) > MAX_JSON_VALUES:
         fail_limit(f"The JSON text has more than {MAX_JSON_VALUES} values.")
     try:
-        value = rapidjson.parse(text, env.fibers.maybe_yield)
+        value = rapidjson.parse(text, env.fibers.maybe_yield, env.pace)
     except rapidjson.BadJson as error:
         raw = text.encode()
         shown = raw[:37].decode(errors="ignore") + "..." if len(raw) > 40 else text
@@ -194,10 +192,10 @@ def json_(env: Env, text: str) -> Any:
 def _check_arrays(env: Env, value: Any) -> None:
     if value.__class__ is list:
         check_array_size(env, len(value))
-        for item in value:
+        for item in stepwise(value, env.pace):
             _check_arrays(env, item)
     elif value.__class__ is dict:
-        for item in value.values():
+        for item in stepwise(value.values(), env.pace):
             _check_arrays(env, item)
 
 

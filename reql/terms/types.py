@@ -8,6 +8,7 @@ from typing import Any, Final, NotRequired, TypedDict
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.pacing import paced
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
@@ -184,7 +185,7 @@ def _coerce_value(env: Env, value: Any, name: str) -> Any:
     if name in ("ARRAY", "DATUM"):
         return to_list(env, as_stream(env, value))
     if name == "OBJECT":
-        return object_from(as_stream(env, value).rows(env))
+        return object_from(env, as_stream(env, value).rows(env))
     return _fail_coercion(start, name, value=True)
 
 
@@ -204,14 +205,14 @@ def _coerce_datum(env: Env, datum: Any, name: str, value: Any) -> Any:
         check_array_size(env, max(len(datum), 2) if datum else 0)  # each field is an array of two
         return [[key, datum[key]] for key in sorted(datum)]
     if start == "ARRAY" and name == "OBJECT":
-        return object_from(datum)
+        return object_from(env, datum)
     return _fail_coercion(start, name, datum)
 
 
 def json_of(env: Env, datum: Any) -> str:
     """Returns a datum's JSON text, reusing the stored text of a row."""
     stored = env.stored
-    return d.json_text(datum, None if stored is None else stored.text_of(datum))
+    return d.json_text(datum, None if stored is None else stored.text_of(datum), env.pace)
 
 
 def number_from(text: str) -> int | float:
@@ -225,12 +226,12 @@ def number_from(text: str) -> int | float:
     fail(f"Could not coerce `{text}` to NUMBER.")
 
 
-def object_from(pairs: Any) -> dict[str, Any]:
+def object_from(env: Env, pairs: Any) -> dict[str, Any]:
     """An object from [key, value] pairs."""
     if pairs.__class__ is list and (whole := _plain_object(pairs)) is not None:
         return whole
     out: dict[str, Any] = {}
-    for pair in pairs:
+    for pair in paced(pairs, env.pace):
         d.expect(pair, "ARRAY")
         if len(pair) != 2:
             fail(f"Expected array of size 2, but got size {len(pair)}.")
@@ -287,7 +288,7 @@ def info(env: Env, value: Any) -> dict[str, Any]:
     elif not isinstance(value, Value) and value is not None and value is not d.MINVAL and value is not d.MAXVAL:
         if d.is_ptype(value, d.BINARY):
             out["count"] = len(binary_bytes(value))
-        out["value"] = d.pretty_text(value)
+        out["value"] = d.pretty_text(value, env.pace)
     return out
 
 

@@ -16,6 +16,7 @@ from rewinddb.model.errors import (
     ReqlRuntimeError,
 )
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.env import Env
@@ -234,12 +235,13 @@ class _Insertion:
                 if self._writer.is_full:
                     self._writer.flush()
                 return
+        if d.is_ptype(row) and primary_key not in row:
+            self._writer.flush()  # so that a large geometry can be printed
         try:
             d.expect(row, "OBJECT")
             if primary_key not in row:
-                raise ReqlQueryLogicError(
-                    f"Inserted object must have primary key `{primary_key}`:\n{d.print_datum(row)}"
-                )
+                shown = d.print_datum(row, self._env.pace)
+                raise ReqlQueryLogicError(f"Inserted object must have primary key `{primary_key}`:\n{shown}")
             key = primary_key_bytes(row[primary_key])
         except ReqlRuntimeError as error:
             abort_if_atomic(self._env, error)
@@ -268,12 +270,14 @@ class _Insertion:
         if old is None or self._conflict == "replace":
             return row
         if self._conflict == "update":
-            return d.merge(old, row)
+            return d.merge(old, row, self._env.pace)
         if isinstance(self._conflict, Func):
             return self._conflict.datum(self._primary_key, old, row)
-        raise ReqlOpFailedError(
-            f"Duplicate primary key `{self._primary_key}`:\n{d.print_datum(old)}\n{d.print_datum(row)}"
-        )
+        problem = f"Duplicate primary key `{self._primary_key}`"
+        if not self._stats.needs_message:  # printing two rows takes far longer than writing one
+            raise ReqlOpFailedError(problem)
+        pace = self._env.pace
+        raise ReqlOpFailedError(f"{problem}:\n{d.print_datum(old, pace)}\n{d.print_datum(row, pace)}")
 
     def finish(self) -> dict[str, Any]:
         self._writer.flush(is_last=True)
@@ -384,15 +388,15 @@ def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
     if node.term == Term.DATUM:
         value = node.run(env)
         if value.__class__ is dict:  # the common case needs no function wrapper
-            return partial(_updated, value) if id is Term.UPDATE else lambda old: value
+            return partial(_updated, env, value) if id is Term.UPDATE else lambda old: value
     return make_rule(_change_function(env, node, is_lazy=id is Term.UPDATE))
 
 
-def _updated(change: Any, old: Any) -> Any:
+def _updated(env: Env, change: Any, old: Any) -> Any:
     if old is None:
         return None
     d.check_mergeable(change)
-    return d.merge(old, change)
+    return d.merge(old, change, env.pace)
 
 
 def _change_function(env: Env, node: Node, is_lazy: bool) -> Func:
@@ -475,16 +479,16 @@ def _change_rows(
     """
     if determinism & ~CONSTANT_NOW:
         decided = []
-        for key, row in rows:
+        for key, row in stepwise(rows, env.pace):
             try:
                 new = rule(row)
                 if new is not None or not env.is_atomic:
-                    check_new_row(primary_key, key, row, new)
+                    check_new_row(primary_key, key, row, new, env.pace)
                 decided.append((key, new))
             except ReqlRuntimeError as error:
                 abort_if_atomic(env, error)
                 stats.was_used = True
-                stats.add_error(error.message)
+                stats.add_error(error.format_message(env.pace) if stats.needs_message else "")
         for key, new in decided:
             writer.write(key, lambda old, new=new: new, new)
             if writer.is_full:
@@ -509,7 +513,7 @@ def _update_rule(function: Func) -> Any:
         if change is None:
             return old
         d.check_mergeable(change)
-        return d.merge(old, change)
+        return d.merge(old, change, function.env.pace)
 
     return update
 

@@ -18,6 +18,7 @@ from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, RowBatch
+from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
 from rewinddb.server.data.read_set import ReadSet, RowId
@@ -44,9 +45,10 @@ class Conflict(BaseException):
 class AttemptData:
     """The part of `Data` that an attempt and its held states have in common."""
 
-    __slots__ = ("catalog",)
+    __slots__ = ("catalog", "reservations")
 
     catalog: Catalog
+    reservations: RowReservations  # its own, since no other query writes to its snapshot
 
     @abstractmethod
     def get(self, table_id: int, key: bytes) -> bytes | None: ...
@@ -140,6 +142,7 @@ class Attempt(AttemptData):
         maybe_yield: Callable[[], object],
     ) -> None:
         self.catalog = catalog
+        self.reservations = RowReservations()
         self.snapshot = snapshot
         self.reads = reads
         self.entries_of = entries_of
@@ -239,6 +242,9 @@ class Attempt(AttemptData):
             held.preserve(table_id, key, old)
         layer.put(key, row)
 
+    def has_written(self, row: RowId) -> bool:
+        return row in self._originals
+
     def net_effects(self) -> tuple[list[Effect], int]:
         """Returns one effect for each changed row, and the number of new rows.
 
@@ -284,7 +290,7 @@ class HeldAttempt(AttemptData):
     )  # fmt: skip
 
     def __init__(self, attempt: Attempt, on_close: Callable[[HeldAttempt], None]) -> None:
-        self.catalog = attempt.catalog
+        self.catalog, self.reservations = attempt.catalog, attempt.reservations
         self._attempt = attempt
         self._on_close = on_close
         self._added = dict(attempt.added)

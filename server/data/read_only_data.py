@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
 from rewinddb.reql.context.env import HeldData, RetainedLog
+from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 
 
@@ -14,6 +15,7 @@ class ReadOnlyData(ABC):
     """Exposes the reads of `rows` without an extra call, and rejects everything that writes or needs the log."""
 
     newest_soft: Final = (0, 0)
+    reservations: Final = RowReservations()  # a write is rejected before it reserves a row
 
     def __init__(self, rows: LiveRows | SnapshotRows) -> None:
         self.get = rows.get

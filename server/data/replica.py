@@ -168,6 +168,7 @@ class Replica:
         self.get_pending_many = pending.get_many
         self.writing = gate.writing
         self.write_row = gate.write_row
+        self.reservations = self.transactions.row_reservations
         self._attempts = self.transactions.running
 
     @property

@@ -30,6 +30,7 @@ from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, Subscribe
 from rewinddb.reql.context.env import Data
 from rewinddb.reql.context.responses import DoneCallback
+from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.leadership import Leader, Leadership
@@ -90,6 +91,7 @@ class Transactions:
     Attributes:
         running: The attempts that must learn of every write through `before_write`.
         reserved_tables: The commit gate holds back writes to these tables.
+        row_reservations: The rows that long plain writes have reserved.
         commit_checks: Run for every attempt that has writes.
     """
 
@@ -106,6 +108,7 @@ class Transactions:
         self.counters = AtomicCounters()
         self.running: dict[Attempt, _Run] = {}
         self.reserved_tables: set[int] = set()
+        self.row_reservations = RowReservations()
         self.commit_checks: list[CommitCheck] = []
         self._leader = leader
         self._rows = rows
@@ -189,7 +192,12 @@ class Transactions:
 
     def _validate(self, run: _Run, attempt: Attempt, effects: list[Effect]) -> None:
         """Raises Conflict unless the attempt may be proposed now."""
-        reserved = self.reserved_tables
+        reserved, rows = self.reserved_tables, self.row_reservations
+        if rows.rows and run is not self._holder:  # the holder of a row may be waiting for the holder of its table
+            run.deadline_s, began_s, deadline_s = inf, self._seconds(), run.deadline_s
+            for row in filter(attempt.has_written, list(rows.rows)):
+                rows.wait_until_writable(row, self._fibers.wait_for)
+            run.deadline_s = deadline_s + self._seconds() - began_s
         if reserved and run is not self._holder and not reserved.isdisjoint(written_tables(effects)):
             run.deadline_s = inf
             self._fibers.wait_for(self._blocked.append)

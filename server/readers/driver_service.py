@@ -30,7 +30,8 @@ from rewinddb.proxy.logins import CatalogConfirmation, Logins
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.context.permissions import affects_permissions
-from rewinddb.reql.context.responses import Evaluator
+from rewinddb.reql.context.responses import ClientQueue, Evaluator
+from rewinddb.reql.execution.evaluator import IDLE_CURSORS
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.reql.syntax.large_trees import free_nodes
 from rewinddb.server.data.world import QueryDefaults
@@ -166,8 +167,13 @@ class DriverService:
             on_long_step=on_long_step,
             has_written=has_written,
             release_memory=release_free_memory,
+            queues=self._queues,
         )
         start_cpu_timer(CHECK_INTERVAL_S, guard.check)
+
+    def _queues(self) -> list[ClientQueue]:
+        connections = [one for one in self.clients.connections.values() if isinstance(one, Connection)]
+        return [*self._feeds.queues(), *IDLE_CURSORS, *connections]
 
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""

@@ -15,8 +15,8 @@ def test_only_long_loops_yield(count, yields):
     assert maybe_yield.call_count == yields
 
 
-@pytest.mark.parametrize("count", [0, RUN_ITEMS, 2 * RUN_ITEMS + 1])
+@pytest.mark.parametrize("count", [0, STEP_ITEMS, RUN_ITEMS, 2 * RUN_ITEMS + 1])
 def test_sort_is_stable(count):
     items, maybe_yield = [(number * 37 % 101, number) for number in range(count)], Mock()
     assert paced_sort(items, itemgetter(0), maybe_yield) == sorted(items)
-    assert maybe_yield.called == (count > RUN_ITEMS)
+    assert maybe_yield.called == (count > STEP_ITEMS)

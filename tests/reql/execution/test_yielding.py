@@ -73,7 +73,7 @@ def test_large_query_yields_around_lifting(monkeypatch):
     """Parsing and lifting are both slow, and a query that runs a second without yielding is aborted."""
     world, steps = SmallWorld(), []
     monkeypatch.setattr(CountingFibers, "maybe_yield", lambda fibers: steps.append("yield"))
-    monkeypatch.setattr(evaluator, "lift", lambda query: steps.append("literals") or lift(query))
+    monkeypatch.setattr(evaluator, "lift", lambda query, pace: steps.append("literals") or lift(query))
     world.fibers = CountingFibers(world.fibers)
     world.run(r.expr({"text": "x" * LARGE_QUERY_BYTES}).keys())
     assert steps[:3] == ["yield", "literals", "yield"]
@@ -115,7 +115,7 @@ def test_large_query_yields_between_parsing_and_execution():
     written = []
     intercept_commits(world.data, lambda effects, query, submit: written.append(fibers.count) or submit())
     world.run(r.table("t").insert([{"id": at, "text": "x" * 1000} for at in range(MAX_INLINE_QUERY_BYTES // 1000)]))
-    assert written[0] == 1
+    assert written[0] > 1
     written.clear()
     before = fibers.count
     world.run(r.table("t").insert([{"id": -at} for at in range(1, 100)]))

@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from rethinkdb import r
 
 from rewinddb.model import datum as d
+from rewinddb.model.pacing import never_yield
 from rewinddb.reql.terms.fields import FieldFunc
 from rewinddb.reql.terms.sorting import Sorter, SortKey, sort_pairwise, sort_rows
 
@@ -137,6 +138,7 @@ class UnusedEnv:
     """An Env for functions that need none."""
 
     slots: list[object] = []
+    pace = never_yield
 
 
 @given(rows, directions, st.integers(0, 10))

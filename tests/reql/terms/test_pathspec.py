@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.pacing import never_yield
 from rewinddb.reql.terms.pathspec import parse_paths, project, projector, unproject, unprojector
 
 NAMES = st.sampled_from(["a", "b", "c"])
@@ -31,6 +33,6 @@ def outcome(call: Any, *arguments: Any) -> Any:
 
 @given(DATA, PATHS)
 def test_compiled_selectors_match_direct_ones(datum: Any, raw: Any) -> None:
-    spec = parse_paths(raw)
-    assert outcome(projector(spec), datum) == outcome(project, datum, spec)
-    assert outcome(unprojector(spec), datum) == outcome(unproject, datum, spec)
+    spec, env = parse_paths(raw), SimpleNamespace(pace=never_yield)
+    assert outcome(projector(spec, env), datum) == outcome(project, datum, spec)
+    assert outcome(unprojector(spec, env), datum) == outcome(unproject, datum, spec)
