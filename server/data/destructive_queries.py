@@ -139,7 +139,7 @@ class DestructiveQueries:
         self.newest_index = newest_index
         self._unrecorded: dict[str, DestructiveQuery] = {}
         self._runs: dict[Statement, dict[str, _Run]] = {}  # by text; they expire MAX_PAUSE_MS after their last batch
-        self._used_ms: dict[Statement, int] = {}
+        self._uses: dict[Statement, tuple[int, int]] = {}  # the time of the last write, and the queries until then
         self._inherited: dict[str, DestructiveQuery] | None = None  # the open runs when this member became the leader
         self._inherited_ms = 0
         self._followed_ms = now_ms()  # when this member last did not lead
@@ -155,7 +155,7 @@ class DestructiveQueries:
     def expiry_effects(self) -> list[Effect]:
         """Ends the runs that no query can join any more. The leader calls it once per second."""
         now_ms, keys = self._now_ms(), 0
-        self._used_ms = {one: used_ms for one, used_ms in self._used_ms.items() if now_ms - used_ms < MAX_PAUSE_MS}
+        self._uses = {one: use for one, use in self._uses.items() if now_ms - use[0] < MAX_PAUSE_MS}
         for run in list(self._all_runs()):
             if not 0 <= now_ms - run.last_ms < MAX_PAUSE_MS:
                 self._remove(run)
@@ -173,7 +173,7 @@ class DestructiveQueries:
 
     def forget(self) -> None:
         """Call while this member does not lead."""
-        self._runs, self._used_ms, self._unplaced, self._inherited = {}, {}, [], None
+        self._runs, self._uses, self._unplaced, self._inherited = {}, {}, [], None
         self._followed_ms = self._now_ms()
         self.running.forget()
 
@@ -186,17 +186,20 @@ class DestructiveQueries:
         matters, now_ms = False, self._now_ms()
         for table_id, counts in _counts_by_table(effects, new):
             statement = _statement(query.client[0], query.text, table_id)
+            (used_ms, uses), rows = self._uses.pop(statement, (now_ms, 0)), self._rows.count(table_id)
             if (tally := query.tallies.get(table_id)) is None:
-                is_preceded = now_ms - self._used_ms.get(statement, -MAX_PAUSE_MS) < MAX_PAUSE_MS
-                tally = query.tallies[table_id] = Tally(self._rows.count(table_id), is_preceded, counts, counts)
-                counts.queries = 1
+                uses *= now_ms - used_ms < MAX_PAUSE_MS
+                tally = query.tallies[table_id] = Tally(rows, now_ms, uses, counts, counts, rows)
+                counts.queries, uses = 1, uses + 1
             else:
                 tally.counts.add(counts)
                 if tally.fresh is not tally.counts:
                     tally.fresh.add(counts)
-            if len(self._used_ms) >= MAX_STATEMENTS and statement not in self._used_ms:
-                del self._used_ms[next(iter(self._used_ms))]
-            self._used_ms[statement] = now_ms
+            # The table's size lacks writes that are not applied yet, and the query's own counts lack other workers'.
+            tally.rows_left = min(rows - counts.deleted, tally.total_rows - tally.counts.deleted)
+            if len(self._uses) >= MAX_STATEMENTS:
+                del self._uses[next(iter(self._uses))]
+            self._uses[statement] = now_ms, max(uses, 1)
             matters |= statement in self._runs or tally.run is not None or _may_begin_run(tally, query.text)
             matters |= tally.counts.written_bytes >= PROTECTED_BYTES
         if matters:
@@ -302,10 +305,18 @@ class DestructiveQueries:
             return run
         if not _may_begin_run(tally, query.text) or (table := self._rows.catalog.tables.get(table_id)) is None:
             return run
-        now_ms, rows = self._now_ms(), tally.total_rows
+        rows = tally.total_rows
         run = _Run(
-            *(table_id, query.text, rows, now_ms, query_id, query_id, {query.client[1]: None}, rows, now_ms),
-            has_neighbors=tally.is_preceded,
+            table_id=table_id,
+            text=query.text,
+            total_rows=rows,
+            time_ms=tally.time_ms,
+            founder=query_id,
+            selection=query_id,
+            addresses={query.client[1]: None},
+            fewest_rows=rows,
+            last_ms=self._now_ms(),
+            unseen=tally.predecessors,
             user=query.client[0],
             name=self._rows.catalog.name_of(table),
             is_worth_keeping=self._is_worth_keeping(table, rows),

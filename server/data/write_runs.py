@@ -38,7 +38,7 @@ class Counts:
 
     Attributes:
         deleted, changed: writes to existing rows. `rows` counts each such row once, by the hashes in `keys`.
-        last_entry: the entry in which the newest query began.
+        span: the IDs of the oldest and the newest query.
         sizes: the rows of the largest query of each connection.
     """
 
@@ -48,7 +48,7 @@ class Counts:
     changed: int = 0
     rows: int = 0
     written_bytes: int = 0
-    last_entry: int = 0
+    span: tuple[QueryId, ...] = ()
     keys: set[int] = field(default_factory=set)
     sizes: dict[Connection, int] = field(default_factory=dict)
 
@@ -59,7 +59,8 @@ class Counts:
         self.changed += other.changed
         self.rows += other.rows - len(self.keys & other.keys)
         self.written_bytes += other.written_bytes
-        self.last_entry = max(self.last_entry, other.last_entry)
+        if ids := self.span + other.span:
+            self.span = min(ids), max(ids)
         if len(self.keys) < MAX_KEYS:
             self.keys |= other.keys
         for connection, size in other.sizes.items():
@@ -72,15 +73,17 @@ class Tally:
     """What one query has written to one table.
 
     Attributes:
-        total_rows: the size of the table at the query's first write.
-        is_preceded: the same statement was used shortly before.
+        total_rows, time_ms: the size of the table at the query's first write, and the time of that.
+        predecessors: the queries of the same statement before it, since the last long pause.
         fresh: the part of `counts` that its `run` lacks. Until it has one, they are the same object.
     """
 
     total_rows: int
-    is_preceded: bool
+    time_ms: int
+    predecessors: int
     counts: Counts
     fresh: Counts
+    rows_left: int  # in the table after its newest write
     run: WriteRun | None = None
     is_batch: bool = False
     is_finished: bool = False
@@ -101,6 +104,7 @@ class WriteRun:
         last_batches: by connection, the query with a shorter list of keys that followed its newest batch.
         senders: the connections that have sent a batch.
         fewest_rows: the smallest size that the table has had since.
+        unseen: the founder's `predecessors` that have not joined, as those of concurrent workers soon do.
         has_neighbors: a similar write outside the selection may belong to the script.
         is_resumed: it was begun by a former leader, which knew more about it.
     """
@@ -118,6 +122,7 @@ class WriteRun:
     skipped: dict[str, Counts] = field(default_factory=dict)
     last_batches: dict[Connection, tuple[QueryId, Counts]] = field(default_factory=dict)
     senders: set[Connection] = field(default_factory=set)
+    unseen: int = 0
     batches: int = 0
     unfinished: int = 0  # batches that are not known to have ended
     pause_ms: int = PAUSE_MS
@@ -140,7 +145,7 @@ class WriteRun:
 
     @property
     def may_miss_wrong(self) -> bool:
-        return self.has_neighbors or bool(self.skipped)
+        return self.has_neighbors or bool(self.skipped) or self.unseen > 0
 
     @property
     def may_include_correct(self) -> bool:
@@ -149,7 +154,8 @@ class WriteRun:
         is_uneven = min(sizes) < max(MIN_QUERY_ROWS, max(sizes) / 2) or len(sizes) == MAX_CONNECTIONS
         is_mostly_one_query = max(sizes) > 0.8 * (self.counts.rows + self.counts.inserted)
         is_amid_traffic = self.may_miss_wrong and queries + len(self.last_batches) > self.batches
-        is_mixed = is_uneven or is_mostly_one_query or is_amid_traffic or self.is_steady
+        may_cover_unseen = self.unseen > 0 and self.selection[:2] < self.founder[:2]
+        is_mixed = is_uneven or is_mostly_one_query or is_amid_traffic or may_cover_unseen or self.is_steady
         return self.is_resumed or (queries > 1 and is_mixed)
 
     def is_active(self, now_ms: int) -> bool:
@@ -187,7 +193,10 @@ class WriteRun:
     def add(self, query: QueryId, connection: Connection, tally: Tally, now_ms: int) -> None:
         """Takes the fresh rows of a query with the run's text."""
         address, fresh = connection[0], tally.fresh
-        fresh.last_entry, fresh.sizes = query.entry, {connection: tally.counts.rows + tally.counts.inserted}
+        fresh.span, fresh.sizes = (query,), {connection: tally.counts.rows + tally.counts.inserted}
+        if fresh.queries and query < self.founder:
+            self.unseen -= 1
+            self.total_rows, self.time_ms = max(self.total_rows, tally.total_rows), min(self.time_ms, tally.time_ms)
         if tally.is_batch and fresh.rows:
             self.pause_ms = min(max(self.pause_ms, 3 * (now_ms - self.last_ms)), MAX_PAUSE_MS)
             self.last_ms = now_ms
@@ -212,19 +221,20 @@ class WriteRun:
         return False
 
     def _note_size(self, tally: Tally) -> None:
-        self.fewest_rows = min(self.fewest_rows, tally.total_rows - tally.counts.deleted)
+        self.fewest_rows = min(self.fewest_rows, tally.rows_left)
         self.is_emptied |= tally.is_emptying
 
     def _selects(self, query: QueryId, address: str) -> bool:
         return self.selection.covers(query) and (self.selection.has_all_addresses or address in self.addresses)
 
     def _extend(self, query: QueryId, address: str) -> None:
-        """Extends the range to a query, and thus to the skipped ones before it."""
+        """Extends the range to a query, and thus to the skipped ones."""
         if len(self.addresses) < 2:  # a range has one address or all
             self.addresses[address] = None
         has_all_addresses = len(self.addresses) > 1 or self.is_resumed
         for one in [one for one in self.skipped if has_all_addresses or one == address]:
             self.counts.add(self.skipped.pop(one))
-        first, last = min(self.selection[:2], query[:2]), max(self.counts.last_entry, query.entry)
+        ids = [one[:2] for one in (self.selection, query, *self.counts.span)]
+        first, last = min(ids), max(ids)[0]
         # The same text may also run in another database, so a range names the table.
         self.selection = QueryId(*first, last, tables=(self.table_id,), has_all_addresses=has_all_addresses)

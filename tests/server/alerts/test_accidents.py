@@ -3,6 +3,8 @@
 import random
 import re
 from collections import Counter
+from functools import partial
+from itertools import count
 
 import pytest
 from rethinkdb import r
@@ -338,6 +340,21 @@ def test_script_that_connects_for_each_batch_keeps_its_last_one(small):
         small.ask(TABLE.filter(r.row["id"] < 20).limit(6).delete(), ("127.0.0.1", port))
     small.repair(small.reports())
     assert small.ask(TABLE.count()) == 40
+
+
+def test_concurrent_workers_whose_first_writes_are_small_need_no_warning(small):
+    small.fill("t", 40)
+    leader, model, ports = small.members.leader, small.rows(TABLE), count(1)
+    leader.context = lambda user, _: QueryContext(user, ("127.0.0.1", next(ports)), 1, leader.fibers)
+    loops = [r.range(low, low + 10).for_each(lambda key: TABLE.get(key).delete()) for low in (0, 10, 20)]
+    ended = []
+    for loop in loops:
+        leader.fibers.run_task(partial(leader.run, loop)).addBoth(ended.append)
+    leader.until(lambda: len(ended) == len(loops))
+    [report] = small.reports()
+    assert "30 of the 40 rows of test.t in 3 queries" in report and "rewinddb writes" not in report
+    small.repair([report])
+    assert small.rows(TABLE) == model
 
 
 def test_range_warns_that_it_omits_the_other_table_of_its_queries(small):
