@@ -6,6 +6,7 @@ own.
 
 from __future__ import annotations
 
+import math
 import os.path
 import re
 from pathlib import Path
@@ -152,3 +153,16 @@ def fields_to_options(message: str) -> str:
         return found[0] if found[1] in typed else f"`{flags.get(found[1], found[1])}`"
 
     return re.sub(r"`(\w+)`", flag, message)
+
+
+class FiniteFloat(click.types.FloatParamType):
+    """Refuses `nan` and `inf`, which a query cannot carry."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if not math.isfinite(number := super().convert(value, param, ctx)):
+            self.fail(f"{value!r} is not a finite number.", param, ctx)
+        return number
+
+
+class FiniteFloatRange(FiniteFloat, click.FloatRange):
+    pass

@@ -15,7 +15,7 @@ from typing import Any, Final
 import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
-from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
+from rewinddb.cli.click_classes import FiniteFloatRange, SectionedCommand, SectionedGroup
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
 from rewinddb.cli.status_reading import read_status, read_table
@@ -225,7 +225,7 @@ def list_members(**flags: Any) -> None:
 
 @click.command(cls=SectionedCommand)
 @click.option(
-    "--hours", type=click.FloatRange(0, min_open=True), default=24.0, help="How long the token is valid. [24]"
+    "--hours", type=FiniteFloatRange(0, min_open=True), default=24.0, help="How long the token is valid. [24]"
 )
 @click.option("--learner", is_flag=True, help="The new member replicates the data but does not vote until promoted.")
 @client_options

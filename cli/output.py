@@ -163,9 +163,10 @@ def format_rate(rows: int, seconds: float) -> str:
 def parse_key(text: str) -> Any:
     """Parses a primary key on the command line as JSON or, failing that, as a string."""
     try:
-        return json.loads(text)
+        json.dumps(key := json.loads(text), allow_nan=False)  # Python also parses `NaN` and `Infinity`
     except ValueError:
         return text
+    return key
 
 
 def string_key_hint(typed: str) -> list[str]:

@@ -2,30 +2,22 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Mapping
 from typing import Any, Final
 
 import click
 
+from rewinddb.cli.click_classes import FiniteFloat
 from rewinddb.cli.options import combine
 from rewinddb.model.formatting import plural
-
-
-class _Days(click.types.FloatParamType):
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if not math.isfinite(days := super().convert(value, param, ctx)):
-            self.fail(f"{value!r} is not a finite number of days.", param, ctx)
-        return days
-
 
 NO_RULE: Final = "none"
 _COUNT: Final = click.IntRange(1)
 _OPTIONS: Final[dict[str, tuple[click.ParamType[Any], str]]] = {
     "keep_images": (_COUNT, "keep the latest N base backups"),
     "keep_full": (_COUNT, "keep the latest N full backups and later ones"),
-    "keep_days": (_Days(), "keep the base backups of the last N days"),
-    "window_days": (_Days(), "keep any time of the last N days restorable"),
+    "keep_days": (FiniteFloat(), "keep the base backups of the last N days"),
+    "window_days": (FiniteFloat(), "keep any time of the last N days restorable"),
     "minimum_images": (_COUNT, "keep at least N base backups"),
 }
 

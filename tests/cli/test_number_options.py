@@ -1,4 +1,4 @@
-"""The options for a retention policy."""
+"""Options that take a number of days or hours."""
 
 import pytest
 from click.testing import CliRunner
@@ -12,3 +12,10 @@ from rewinddb.cli.main import main
 def test_days_must_be_finite(command, option):
     result = CliRunner().invoke(main, ["vault", *command, option])
     assert result.exit_code == 2 and "finite" in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("hours", "reason"), [("nan", "finite"), ("0", "range")])
+def test_hours_of_an_invitation_must_be_finite_and_positive(hours, reason):
+    result = CliRunner().invoke(main, ["member", "invite", "--hours", hours])
+    assert result.exit_code == 2 and reason in result.stderr
