@@ -29,6 +29,7 @@ BYTES_PER_POINT: Final = 64  # with more bytes per decimal point, a text has mor
 _UNCHANGED_FRACTIONS: Final[set[bytes]] = set()  # fractions that RethinkDB writes with the same digits as orjson
 _SEPARATED: Final = bytes.maketrans(b":[]{}", b",,,,,")
 _NO_NUMBER: Final = bytes(set(range(256)) - set(b'0123456789.e+-:,[]{}"'))  # the bytes to delete
+_LOWER_CASE_ESCAPES: Final = [f"\\u{code:04x}" for code in range(32) if code % 16 > 9]
 _FRACTION: Final = re.compile(rb",(-?\d++[.e][^,]*+)")
 _NO_INTEGER: Final = re.compile(rb"-?\d+(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)")
 
@@ -61,7 +62,10 @@ def string_text(text: str) -> str:
     """A JSON string in quotes; control characters in upper-case hexadecimal."""
     raw = orjson.dumps(text).decode()
     if "\\u00" in raw:
-        raw = re.sub(r"(?<!\\)((?:\\\\)*)\\u00(1[0-9a-f]|0[0-9a-f])", lambda m: f"{m[1]}\\u00{m[2].upper()}", raw)
+        raw = raw.replace("\\\\", "\0")  # so that each remaining backslash begins another escape
+        for escape in _LOWER_CASE_ESCAPES:
+            raw = raw.replace(escape, f"\\u{escape[2:].upper()}")
+        raw = raw.replace("\0", "\\\\")
     return raw
 
 

@@ -40,6 +40,8 @@ _MAX_COALESCED_BYTES: Final = 128 << 10  # maximum size of responses coalesced i
 _UPLOAD_READ_BYTES: Final = 32 << 10  # after a read of this size, more is probably waiting
 _SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
+_STALLED_S: Final = 1.0
+
 _REFUSED_ABORT_S: Final = 1.0  # a refused connection is aborted after this time
 
 _MIN_SHARED_BODY_BYTES: Final = 16384  # feed responses from this size on are shared between readers, not copied
@@ -108,6 +110,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._is_scheduled_run = False
         self._is_paused = False
         self._is_lost = False
+        self._blocked_s = 0.0  # when its unsent responses last passed the high-water mark
         self._outbox: list[bytes] = []  # see flush
         self._outbox_bytes = 0
         self.partial_query_bytes = 0  # of a partially received query; included in clients.receiving_bytes
@@ -142,9 +145,24 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._timer = clients.timers.callLater(_REFUSED_ABORT_S, wire.abort)  # TLS would wait for a silent client
             return
         clients.enter(self)
-        clients.pending_logins[self.connection_id] = self
         self._handshake = self._make_handshake(clients.other_servers.have)
+        self._start_login_clock()
+
+    def _start_login_clock(self) -> None:
+        clients = self.clients
+        clients.pending_logins[self.connection_id] = self
         self._timer = clients.timers.callLater(clients.limits.handshake_timeout_s, self.time_out)
+
+    def suspend_login_clock(self) -> None:
+        """The client waits for the server, and must neither time out nor be evicted for that."""
+        if self._handshake is not None:
+            del self.clients.pending_logins[self.connection_id]
+            self._stop_timer()
+
+    def restart_login_clock(self) -> None:
+        if self._handshake is not None:
+            self.since_s = self.clients.seconds()
+            self._start_login_clock()
 
     def data_received(self, data: bytes) -> None:
         session = self.session
@@ -171,6 +189,7 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def pause_writing(self) -> None:
         if self.session is not None:
+            self._blocked_s = self._pool.seconds()
             self.session.set_blocked(True)
             self._update_reading(self.session)
 
@@ -259,9 +278,10 @@ class Connection(SessionRunner, asyncio.Protocol):
         super().revoke()
 
     def queued_bytes(self) -> int:
-        """See `ClientQueue`. Only a client that has stopped reading has more than the high-water mark."""
-        is_blocked = self.session is not None and self.session.is_blocked and not self._is_lost
-        return int(self._wire.get_write_buffer_size()) if is_blocked else 0
+        """See `ClientQueue`. Only a client that has stayed behind counts, since it would lose its connection."""
+        if self.session is None or not self.session.is_blocked or self._is_lost:
+            return 0
+        return int(self._wire.get_write_buffer_size()) if self._pool.seconds() - self._blocked_s >= _STALLED_S else 0
 
     def overflow(self) -> None:
         log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
@@ -394,7 +414,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         if isinstance(self._handshake, DelegatedLogin):
             self._handshake.close()
         self._handshake = None
-        del self.clients.pending_logins[self.connection_id]
+        self.clients.pending_logins.pop(self.connection_id, None)
         self._stop_timer()
 
     def time_out(self) -> None:

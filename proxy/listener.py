@@ -20,7 +20,6 @@ from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.tls_signs import tls_reasons
 from rewinddb.proxy.acceptor import Acceptor
 from rewinddb.proxy.connection import Connection
-from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.proxy.tls_transport import Certificate, TlsTransport
 from rewinddb.proxy.tunnel import open_tunnel
@@ -135,19 +134,23 @@ class DriverTls(TlsTransport):
         if self._early is None:
             super()._receive_records(data)
             return
-        clients = self.protocol.clients
-        scheduler = clients.login_scheduler if self._has_begun else clients.tls_scheduler
-        self._has_begun = True
-        if scheduler.is_busy:
-            self._raw.pause_reading()
-            scheduler.enqueue(partial(self._resume_handshake, scheduler, data))
-        else:
-            scheduler.run(partial(super()._receive_records, data))
+        clients, is_first, self._has_begun = self.protocol.clients, not self._has_begun, True
+        scheduler = clients.tls_scheduler if is_first else clients.login_scheduler
+        step = partial(scheduler.run, partial(super()._receive_records, data))
+        if not scheduler.is_busy:
+            step()
+            return
+        self._raw.pause_reading()
+        if is_first:
+            self.protocol.suspend_login_clock()
+        scheduler.enqueue(partial(self._resume_handshake, step, is_first=is_first))
 
-    def _resume_handshake(self, scheduler: ConnectionScheduler, data: bytes) -> None:
+    def _resume_handshake(self, step: Callable[[], None], *, is_first: bool) -> None:
         if not self._raw.is_closing():
-            self._raw.resume_reading()  # first, since the login may pause it again
-            scheduler.run(partial(super()._receive_records, data))
+            if is_first:
+                self.protocol.restart_login_clock()
+            self._raw.resume_reading()  # before the step, since the login may pause it again
+            step()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._failure is not None:  # a driver only learns that the connection was closed

@@ -107,7 +107,7 @@ class Compiler:
         self.has_now = False
         self.global_optargs: dict[str, Node] = {}
         self.large_tree: LargeTree | None = None
-        self._maybe_yield = maybe_yield
+        self.maybe_yield = maybe_yield
         self._term_count = 0
         self._seen: set[int | None] = set()  # variables used by the current function and its nested functions
         self._mixed: set[int] = set()  # see `mixed_containers`
@@ -146,7 +146,7 @@ class Compiler:
         if not count % COMPILED_TERMS_PER_YIELD:
             if count > MAX_TERMS:
                 raise ReqlResourceLimitError(f"The query has more than {MAX_TERMS} terms.", ())
-            self._maybe_yield()
+            self.maybe_yield()
             if count >= LARGE_TERMS:
                 self.large_tree = self.large_tree or LargeTree()
                 free_nodes(2 * COMPILED_TERMS_PER_YIELD)  # faster than they are created, so they cannot accumulate
@@ -279,10 +279,10 @@ class Compiler:
         if raw.__class__ is dict:
             # With a custom array limit, each array in the object has to be checked at run time.
             is_mixed = id(raw) in self._mixed or "array_limit" in self.global_optargs
-            constant = MISSING if is_mixed else literal(raw, self._maybe_yield)
+            constant = MISSING if is_mixed else literal(raw, self.maybe_yield)
             if constant is MISSING:
                 if not is_mixed:
-                    self._mixed |= mixed_containers(raw, self._maybe_yield)
+                    self._mixed |= mixed_containers(raw, self.maybe_yield)
                 return self._compile_object(raw, path)
             return constant_node(constant, path, raw)
         return constant_node(convert_at_path(_canonical_of, NO_ENV, raw, path), path, raw)
@@ -347,7 +347,7 @@ class Compiler:
 
     def yield_between_passes(self, nodes: Sized) -> Callable[[], object]:
         """Returns the function to call between two passes over the nodes of one term."""
-        return self._maybe_yield if len(nodes) > WIDE_ARGUMENTS else never_yield
+        return self.maybe_yield if len(nodes) > WIDE_ARGUMENTS else never_yield
 
     def compile_optargs(self, spec: TermSpec, raw_optargs: dict[str, Any], path: Path) -> dict[str, Node]:
         """Compiles the term's own optargs, and adds the global optargs that apply to it."""

@@ -239,7 +239,9 @@ class CompiledQuery:
         self.slot_count = compiler.slot_count
         self.large_tree = compiler.large_tree
         is_large = self.large_tree is not None  # then the tree is not walked again, since the walk cannot yield
-        self.may_be_slow_per_row = not compiler.write_count and (is_large or may_be_slow_per_row(root.raw))
+        self.may_be_slow_per_row = not compiler.write_count and (
+            is_large or may_be_slow_per_row(root.raw, compiler.maybe_yield)
+        )
         self.has_functions = compiler.function_count > 0
         self.is_profiled = compiler.is_profiled
         self.shared_parts = shared_parts(root, given) if compiler.may_wait_forever and not is_large else None

@@ -18,6 +18,7 @@ from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, fitting_rows
 
 DEFAULT_BATCH_BYTES: Final = 1 << 20
 DEFAULT_BATCH_SECONDS: Final = 0.5
+MAX_SUSPENDED_BYTES: Final = 32 << 20
 UNBOUNDED: Final = 1 << 62
 SPARSE_BATCH_DIVISOR: Final = 16  # a scan is parallelized only while at most 1/N of the batch is filled
 MAX_PARALLEL_SCAN_ROWS: Final = (
@@ -95,6 +96,9 @@ class ResponseBatch:
         "_stream", "items",
     )  # fmt: skip
     streams_rows = True
+    suspended_bytes = 0
+    """The rows of all batches that have yielded. Batches take turns, so 800 cursors that are read at once would each
+    hold most of a batch, and then all send theirs together. Beyond `MAX_SUSPENDED_BYTES`, a batch ends early."""
 
     def __init__(
         self, items: list[bytes], min_rows: int, limits: tuple[int, int, float], now_s: MonotonicClock
@@ -142,10 +146,15 @@ class ResponseBatch:
             after_s = now_s()
             if stream.chunk_size is not FULL_CHUNKS:
                 stream.chunk_size.adapt(after_s - step_s, max_seconds, fitting_rows(len(texts), size))
-            if items and self._is_expired(after_s):
+            is_crowded = ResponseBatch.suspended_bytes > MAX_SUSPENDED_BYTES and len(items) >= min_rows
+            if is_crowded or (items and self._is_expired(after_s)):
                 self._ended_early = True
                 return
-            env.fibers.maybe_yield()
+            ResponseBatch.suspended_bytes += self._size
+            try:
+                env.fibers.maybe_yield()
+            finally:
+                ResponseBatch.suspended_bytes -= self._size
             step_s = after_s if stream.chunk_size is FULL_CHUNKS else now_s()
 
     def split(self) -> tuple[list[bytes], list[bytes]]:

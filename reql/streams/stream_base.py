@@ -16,6 +16,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.index_function import Decode, Fields
 from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.partial_decoding import (
@@ -324,7 +325,7 @@ class Stream(Value):
             self.operations and self.operations[-1].pairs_stored_rows
         ):
             CHECK_JSON_SIZE.set(False)
-        texts = list(map(d.dumps, rows, repeat(env.pace)))
+        texts = list(map(d.dumps, rows if len(rows) <= MAX_CHUNK else stepwise(rows, env.pace), repeat(env.pace)))
         CHECK_JSON_SIZE.set(env.checks_text_size)
         return texts
 

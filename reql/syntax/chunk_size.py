@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import has_trait
 from rewinddb.reql.syntax.traits import FINDS_ROWS, MAY_BE_SLOW
@@ -51,7 +52,9 @@ class ChunkSize:
 FULL_CHUNKS: Final = ChunkSize()  # for consumers without a time limit; never adapted
 
 
-def may_be_slow_per_row(raw: Any, in_function: bool = False, finds_rows: bool = False) -> bool:
+def may_be_slow_per_row(
+    raw: Any, pace: MaybeYield = never_yield, in_function: bool = False, finds_rows: bool = False
+) -> bool:
     """Whether a raw tree may be slow for one row, because it makes external calls or loops beyond the row."""
     while raw.__class__ is list and raw:
         term = raw[0]
@@ -65,13 +68,15 @@ def may_be_slow_per_row(raw: Any, in_function: bool = False, finds_rows: bool = 
             return False
         in_function |= term == Term.FUNC
         first, *others = raw[1] or [None]
-        if any(may_be_slow_per_row(other, in_function) for other in others):
+        if any(may_be_slow_per_row(other, pace, in_function) for other in stepwise(others, pace)):
             return True
         if (
             len(raw) > 2
             and raw[2].__class__ is dict
-            and any(may_be_slow_per_row(v, in_function) for v in raw[2].values())
+            and any(may_be_slow_per_row(v, pace, in_function) for v in raw[2].values())
         ):
             return True
         raw, finds_rows = first, has_trait(int(term), FINDS_ROWS)
-    return raw.__class__ is dict and any(may_be_slow_per_row(value, in_function) for value in raw.values())
+    return raw.__class__ is dict and any(
+        may_be_slow_per_row(value, pace, in_function) for value in stepwise(raw.values(), pace)
+    )

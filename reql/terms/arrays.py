@@ -12,6 +12,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlNonExistenceError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -183,7 +184,7 @@ def set_union(env: Env, left: Any, right: Any) -> list[Any]:
 def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
     """The elements of both, in the order of the second."""
     common = set(order.hashable_keys(_array(env, left), env.pace))
-    return [item for key, item in _by_key(env, _array(env, right)).items() if key in common]
+    return [item for key, item in stepwise(_by_key(env, _array(env, right)).items(), env.pace) if key in common]
 
 
 @term(
@@ -198,7 +199,7 @@ def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
 def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
     array = _array(env, left)
     left_out = set(order.hashable_keys(_array(env, right), env.pace))
-    return [item for key, item in _by_key(env, array).items() if key not in left_out]
+    return [item for key, item in stepwise(_by_key(env, array).items(), env.pace) if key not in left_out]
 
 
 @special(Term.DIFFERENCE, "difference", "2", traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST, lifts=ALL)

@@ -230,7 +230,11 @@ _NO_KEYS: Final[frozenset[Any]] = frozenset({object()})
 def _without(env: Env, items: list[Any], keys: frozenset[Any]) -> list[Any]:
     if keys is _NO_KEYS:
         raise Bailout
-    return [item for item, key in zip(items, order.hashable_keys(items, env.pace), strict=True) if key not in keys]
+    return [
+        item
+        for item, key in zip(stepwise(items, env.pace), order.hashable_keys(items, env.pace), strict=True)
+        if key not in keys
+    ]
 
 
 RUNTIME_GLOBALS.update(offsets_in=_offsets_in, keys_of=_keys_of, without=_without)

@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.order import hashable_key
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
     CONDITION_EMITTERS,
@@ -28,6 +29,7 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node
 from rewinddb.reql.syntax.registry import TERMS, unevaluated
 from rewinddb.reql.terms.obj_or_seq import FILTER, MAP
+from rewinddb.reql.terms.predicates import are_plain_objects
 from rewinddb.reql.terms.times import as_time
 
 RUNTIME_GLOBALS.update(yielding_rows=yielding_rows, datum_of=as_datum)
@@ -111,9 +113,8 @@ def _part_of(value: Any, key: Any) -> Any:
 
 
 def _objects(items: list[Any]) -> list[Any]:
-    for item in items:
-        if item.__class__ is not dict or d.PTYPE_KEY in item:
-            raise Bailout
+    if not are_plain_objects(items):
+        raise Bailout
     return items
 
 
@@ -202,13 +203,13 @@ def _make_object(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(f"{{{fields}}}", "object")
 
 
-def _on_objects(value: Any, function: Any, poly: str) -> Any:
+def _on_objects(env: Env, value: Any, function: Any, poly: str) -> Any:
     """Applies an `obj_or_seq` function to an array."""
     if value.__class__ is not list or poly not in (MAP, FILTER):
         raise Bailout
     if poly == FILTER:
-        return [item for item in _objects(value) if function(item)]
-    return [function(item) for item in _objects(value)]
+        return [item for item in stepwise(_objects(value), env.pace) if function(item)]
+    return [function(item) for item in stepwise(_objects(value), env.pace)]
 
 
 RUNTIME_GLOBALS["on_objects"] = _on_objects
@@ -223,7 +224,7 @@ def _field_selector(generator: CodeGenerator, node: Node) -> Expression:
         return Expression(f"{function}({value.code})", "bool" if node.term == Term.HAS_FIELDS else "object")
     known = f"{value.code}.__class__ is dict and PTYPE not in {value.code}"
     return Expression(
-        f"({function}({value.code}) if {known} else on_objects({value.code}, {function}, {node.plan.poly!r}))"
+        f"({function}({value.code}) if {known} else on_objects(env, {value.code}, {function}, {node.plan.poly!r}))"
     )
 
 

@@ -11,6 +11,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlNonExistenceError
 from rewinddb.model.index_function import Fields
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
 from rewinddb.reql.runtime.missing_field import MissingFieldError
@@ -37,7 +38,9 @@ class FieldFunc(NativeFunc):
     __slots__ = ("key",)
 
     def __init__(self, env: Env, key: Any, path: Path) -> None:
-        super().__init__(env, partial(_get_field, key), 1, path)  # a bound method would keep `env` alive in a cycle
+        super().__init__(
+            env, partial(_get_field, env, key), 1, path
+        )  # a bound method would keep `env` alive in a cycle
         self.key = key
 
     def each(self, rows: list[Any]) -> list[Any]:
@@ -57,9 +60,9 @@ class FieldFunc(NativeFunc):
         return _each_or(self, rows, on_missing)
 
 
-def _get_field(key: Any, row: Any) -> Any:
+def _get_field(env: Env, key: Any, row: Any) -> Any:
     if row.__class__ is list:
-        return [_of_object(key, item) for item in row if _is_in(key, item)]
+        return [_of_object(key, item) for item in stepwise(row, env.pace) if _is_in(key, item)]
     _check_object(row)
     return _of_object(key, row)
 

@@ -10,7 +10,7 @@ from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.model.keys import key_end, key_from_bytes
-from rewinddb.model.pacing import MaybeYield, paced
+from rewinddb.model.pacing import MaybeYield, paced, stepwise
 from rewinddb.reql.compilation.index_functions import compile_function, index_values, values_in_index
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
@@ -70,7 +70,7 @@ class Group(Operation):
                 max_groups_per_row = max(max_groups_per_row, len(keys))
         elif len(columns) == 1:
             hashable = order.hashable_key
-            for row, group in zip(rows, columns[0], strict=True):
+            for row, group in zip(stepwise(rows, pace), columns[0], strict=True):
                 key = group if group.__class__ is str else hashable(group, pace)
                 found = groups.get(key)
                 if found is None:
@@ -225,7 +225,7 @@ def group(env: Env, value: Any, *by: Any, path: Path, **optargs: Any) -> Stream:
     def multi() -> bool:
         return "multi" in optargs and convert_argument(as_bool, env, optargs["multi"](), "multi")
 
-    funcs = [func_or_field(env, func, path, at) for at, func in enumerate(by, 1)]
+    funcs = [func_or_field(env, func, path, at) for at, func in enumerate(stepwise(by, env.pace), 1)]
     stream: Stream | None = None
     if "index" in optargs:
         name = convert_argument(as_string, env, optargs["index"], "index")

@@ -32,6 +32,9 @@ from rewinddb.reql.terms.pathspec import has_paths, parse_paths, top_level_names
 Default = Callable[[], bool]
 
 
+MAX_PLANNED_VALUES: Final = 256
+
+
 class Predicate:
     """A function used as a condition.
 
@@ -87,7 +90,7 @@ class Predicate:
 
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""
-        if not _are_plain_objects(rows):
+        if not are_plain_objects(rows):
             return [row for row in stepwise(rows, self.func.env.pace) if self.holds(row)]
         for key, expected in fields:
             if len(rows) > MAX_ROWS:  # an array in generated code, which is not divided into chunks
@@ -142,6 +145,8 @@ class Predicate:
         """Returns the keys that the fields of every matching row have."""
         if self._default is not None:
             return {}  # a row that lacks a field may match
+        if self._pattern is not None and not _can_be_planned(self._pattern):
+            return {}
         if self._flat is not None:
             return flat_key_sets(self._flat)
         if self._pattern is not None:
@@ -200,12 +205,12 @@ class Presence:
 
     @classmethod
     def of(cls, env: Env, arguments: Sequence[Node]) -> Presence | None:
-        """Returns None unless the arguments are deterministic and valid."""
+        """Returns None unless the arguments are deterministic, valid and few."""
         if combined_determinism(arguments) or len(arguments) > env.array_limit:
             return None
         try:
             paths = [as_datum(env, node.run(env)) for node in arguments if node.term != Term.ARGS]
-            return cls(paths) if len(paths) == len(arguments) else None
+            return cls(paths) if len(paths) == len(arguments) and _can_be_planned(paths) else None
         except ReqlError:  # the term raises it when it runs
             return None
 
@@ -235,14 +240,25 @@ class Presence:
 
     def keep_plain(self, rows: list[Any]) -> list[Any] | None:
         """Fast path for names of top-level fields, in plain objects. Returns None for anything else."""
-        if not {str}.issuperset(map(type, self._paths)) or not _are_plain_objects(rows):
+        if not {str}.issuperset(map(type, self._paths)) or not are_plain_objects(rows):
             return None
         for name in self._paths:
             rows = [row for row in rows if row.get(name) is not None]
         return rows
 
 
-def _are_plain_objects(rows: list[Any]) -> bool:
+def _can_be_planned(paths: Any) -> bool:
+    """Whether a pattern or a list of paths is small enough for the planner, which does not yield."""
+    waiting = [paths]
+    for value in waiting:
+        if value.__class__ is list or value.__class__ is dict:
+            waiting += value.values() if value.__class__ is dict else value
+            if len(waiting) > MAX_PLANNED_VALUES:
+                return False
+    return True
+
+
+def are_plain_objects(rows: list[Any]) -> bool:
     return {dict}.issuperset(map(type, rows)) and not any(map(contains, rows, repeat(d.PTYPE_KEY)))
 
 

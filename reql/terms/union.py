@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_array
@@ -247,7 +248,7 @@ def union(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
 
 def _union(env: Env, values: list[Any], order: Node | None, path: Path) -> Any:
-    streams = [ungrouped_stream(env, value, at) for at, value in enumerate(values)]
+    streams = [ungrouped_stream(env, value, at) for at, value in enumerate(stepwise(values, env.pace))]
     if order is None:
         return materialize_if_array(env, UnionStream(streams, interleaved=True, path=path))
     if order.term == Term.MAKE_ARRAY:
