@@ -135,8 +135,8 @@ limits:
   query_bytes: 134_217_727
   # The maximum array length, unless a query sets array_limit.
   array_limit: 100_000
-  # The server's memory limit, including the cache. Beyond it, the query that uses the most memory fails. From 64 MiB to
-  # 64 TiB, or auto: seven eighths of what the machine, the container or `ulimit` allows at startup.
+  # The server's memory limit, including the cache. Beyond it, the largest query, cursor or changefeed queue fails. From
+  # 64 MiB to 64 TiB, or auto: seven eighths of what the machine, the container or `ulimit` allows at startup.
   memory_bytes: auto
   # The maximum number of client connections.
   connections: 10_000

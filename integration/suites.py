@@ -12,6 +12,8 @@ EXTENDED = (
     "test_beside_rethinkdb.py*",
     "test_branches.py::test_hundred_branches*",
     "test_buckets.py*azure]",
+    "test_bursts.py::*memory_limit",
+    "test_bursts.py::*write_fails*1]",
     "test_change_stream.py::test_follower*",
     "test_change_stream.py::*0_6_0",
     "test_change_stream_model.py*",
@@ -72,6 +74,7 @@ LONGEST = ("test_guides.py::*on_one_server", "test_sharded_recovery.py*", "test_
 REAL_STARTS = (
     # Startup, shutdown, packaging, and the resources of a process
     "test_conversion.py::test_probes*",
+    "test_bursts.py*",
     "test_clean_stop.py*",
     "test_daemon.py*",
     "test_deploy.py*",

@@ -41,6 +41,8 @@ _UPLOAD_READ_BYTES: Final = 32 << 10  # after a read of this size, more is proba
 _SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
 _STALLED_S: Final = 1.0
+_MANY_STREAMS: Final = 10_000
+_STREAM_BYTES: Final = 8 << 10  # of an idle changefeed or cursor
 
 _REFUSED_ABORT_S: Final = 1.0  # a refused connection is aborted after this time
 
@@ -278,13 +280,20 @@ class Connection(SessionRunner, asyncio.Protocol):
         super().revoke()
 
     def queued_bytes(self) -> int:
-        """See `ClientQueue`. Only a client that has stayed behind counts, since it would lose its connection."""
-        if self.session is None or not self.session.is_blocked or self._is_lost:
+        """See `ClientQueue`. Only an excessive client counts, since it would lose its connection."""
+        session = self.session
+        if session is None or self._is_lost:
             return 0
-        return int(self._wire.get_write_buffer_size()) if self._pool.seconds() - self._blocked_s >= _STALLED_S else 0
+        is_stalled = session.is_blocked and self._pool.seconds() - self._blocked_s >= _STALLED_S
+        streams = len(session.queries) if len(session.queries) > _MANY_STREAMS else 0
+        return streams * _STREAM_BYTES + (int(self._wire.get_write_buffer_size()) if is_stalled else 0)
 
     def overflow(self) -> None:
-        log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
+        assert self.session is not None
+        log.warning(
+            "closing connection from %s:%d: it holds too much memory, with %d open queries and %d unsent bytes",
+            *self.address, len(self.session.queries), self._wire.get_write_buffer_size(),
+        )  # fmt: skip
         self._wire.abort()
 
     # -- handshake ------------------------------------------------------------------------------------------------
@@ -526,7 +535,8 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.write(data)
         assert self.session is not None
         if self.session.is_blocked and self._wire.get_write_buffer_size() > self.clients.limits.write_abort_bytes:
-            self.overflow()
+            log.warning("closing connection from %s:%d: client is not reading its responses", *self.address)
+            self._wire.abort()
 
     def _send_body(self, token: int, body: bytes) -> None:
         if len(body) >= _MIN_SHARED_BODY_BYTES:

@@ -49,6 +49,7 @@ T = TypeVar("T")
 SLICE_S: Final = 0.001  # doubling this delays a get beside a scan by 0.5 ms and does not speed up the scan
 OVERRUN_SLICES: Final = 10
 MAX_RETRIES_PER_S: Final = 2000  # of all fibers together
+MAX_RUNNABLE_IF_SHORT: Final = 32  # each may hold a decoded chunk of several MB
 _MAX_IDLE: Final = 64  # fibers kept for reuse
 _ERRORS_WITHOUT_EFFECT: Final = (NotLeader, Overloaded)
 
@@ -184,6 +185,8 @@ class FiberPool:
         self.seconds = seconds
         self.current: Fiber | None = None
         self.slice_start_s = 0.0  # when the current fiber was last switched to
+        self.is_short_of_memory = False  # set by `QueryGuard`
+        self._held: deque[DoneCallback] = deque()  # see `wait_for_memory`
         self._timers = timers
         self._retrying = 0
         self._slice_s = slice_s
@@ -333,6 +336,18 @@ class FiberPool:
             self._retrying -= 1
         return seconds
 
+    def wait_for_memory(self) -> None:
+        """Delays a new query while memory is short and many others are runnable.
+
+        The guard aborts a query that is large, but a thousand scans that take turns exhaust the memory without one.
+        """
+        if self._is_crowded:
+            self.wait_for(self._held.append)
+
+    @property
+    def _is_crowded(self) -> bool:
+        return self.is_short_of_memory and len(self._ready) >= MAX_RUNNABLE_IF_SHORT
+
     def sleep(self, seconds: float) -> None:
         """Sleeps while other fibers run."""
         self.wait_for(partial(self._timers.callLater, seconds))
@@ -415,6 +430,15 @@ class FiberPool:
         if self._ready:
             self._run_timer = self._timers.callLater(0, self._run_next)
         self._switch_to(fiber)
+        if self._held:
+            self._release_held()
+
+    def _release_held(self) -> None:
+        """Starts one held query. While the run queue has fibers, `_run_next` comes back for the next."""
+        if self._held and not self._is_crowded:
+            self._held.popleft()(None)
+            if self._held and not self._ready:
+                self._timers.callLater(0, self._release_held)
 
 
 def _failure(error: ReqlError | Interrupted) -> _Failed:

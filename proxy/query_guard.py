@@ -108,6 +108,7 @@ class QueryGuard:
             if self._pool.run_s() >= LONG_STEP_S:
                 self._on_long_step(fiber.item)
         limit = min(self._memory.max_bytes, used + self._memory.container_spare_bytes())
+        self._pool.is_short_of_memory = used > limit - 2 * limit // HEADROOM_SHARE
         if used > max(limit, self._tolerated):
             if not self._waits_for_relief(used, limit):
                 self._free_memory(fiber, frame, used, limit)
@@ -124,14 +125,18 @@ class QueryGuard:
         if self._queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
             self._is_relieving = True
             self._pool.timers.callLater(0, self._start_relief, limit)
-        return self._is_relieving and self._largest_query() < limit // HEADROOM_SHARE
+        # A query that never yields would keep that from happening.
+        return self._is_relieving and min(used - limit, self._largest_query()) < limit // HEADROOM_SHARE
 
     def _start_relief(self, limit: int) -> None:
         def relieve() -> None:
             assert self._queues is not None
             try:
                 excess = self._memory.used_bytes() - limit
-                if overflow_largest(self._queues(), excess, limit, self._largest_query, self._pool.maybe_yield):
+                is_explained = self._victim is not None  # by a query whose memory is about to be freed
+                if not is_explained and overflow_largest(
+                    self._queues(), excess, limit, self._largest_query, self._pool.maybe_yield
+                ):
                     self._release_memory()
                     for fiber in self._seen:  # what they had allocated was in the queues
                         fiber.allocated_bytes = 0

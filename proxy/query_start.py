@@ -16,6 +16,7 @@ from typing import Any
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.proxy.fibers import FiberPool
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.context.responses import (
     DeferredRead,
     DeferredResponse,
@@ -65,6 +66,11 @@ class QueryEntryPoint:
     def _run(self, query: Any) -> None:
         """Runs an adopted query in a fiber until it first suspends."""
         self._pool.run(self._evaluate, query, self._on_run_finished)
+
+    def _wait_for_memory(self, context: QueryContext) -> None:
+        """`admin` must be able to cancel queries, and no write may overtake an earlier `noreply` one."""
+        if context.user != ADMIN and not context.noreply:
+            self._pool.wait_for_memory()
 
     def _on_read_finished(self, query: Any, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
         if error is None:

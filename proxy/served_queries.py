@@ -245,6 +245,8 @@ class _ServedQuery(QueryEntryPoint):
     def _evaluate(self, query: _ServedQuery) -> Response | DeferredResponse:
         owner, body, context = self._owner, self._body, self._context
         if not context.needs_fiber:
+            if self._pool.is_short_of_memory:
+                self._wait_for_memory(context)
             return owner._local.start(body, context)
         refused, chain = owner._refused[self._member], self.chain
         place = None if owner._is_relay else owner._order.enter(context)

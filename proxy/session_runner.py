@@ -340,7 +340,10 @@ class SessionRunner(QueryEntryPoint):
         return query
 
     def _evaluate(self, query: Query) -> Response | DeferredResponse:
-        return self.clients.evaluator.start(query.body, self._noreply_context if query.noreply else self._context)
+        context = self._noreply_context if query.noreply else self._context
+        if self._pool.is_short_of_memory:
+            self._wait_for_memory(context)
+        return self.clients.evaluator.start(query.body, context)
 
     def _record_latency(self, query: Query, answer: Response | None) -> None:
         """Records the time to the first response in the metrics and, if slow, in the log."""

@@ -25,6 +25,8 @@ INDETERMINATE_ERRORS = (
 )
 DB = r.db("test")
 SYSTEM = r.db("rethinkdb")
+SLOW_ONE = r.range(15_000).map(lambda n: n.coerce_to("string").count()).min()
+"""Takes so long that an update function yields, and reserves its row."""
 RENAMED = "renamed_"
 """With a number, the name of a table that is renamed all the time. That number is a register."""
 PERMISSIONS = ("read", "write", "config")
@@ -184,7 +186,8 @@ class Client(threading.Thread):
         if self.rng.random() < 0.4:
             self._read("counters", key)
             return
-        changed = r.row.default({"id": key, "n": 0}).merge(lambda row: {"n": row["n"] + 1})
+        one = SLOW_ONE if self.rng.random() < 0.3 else 1
+        changed = r.row.default({"id": key, "n": 0}).merge(lambda row: {"n": row["n"] + one})
         self._change("counters", key, Act.ADD, changed, 1)
 
     def collect(self):

@@ -62,6 +62,16 @@ def test_expensive_queries_fail_and_others_are_served(start):
     assert server.is_running
 
 
+def test_large_pattern_searches_a_long_text_that_needs_one_pass(conn):
+    """Also within an update, which then has to wait for a thread."""
+    article, pattern = "größer als ein Haus " * 5000 + "Donaudampfschifffahrt", r"\pL{15,40}"
+    r.table_create("articles").run(conn)
+    r.table("articles").insert({"id": 1, "text": article}).run(conn)
+    row = r.table("articles").get(1)
+    assert row.update({"word": r.row["text"].match(pattern)["str"]}).run(conn)["replaced"] == 1
+    assert row["word"].run(conn) == "Donaudampfschifffahrt"
+
+
 @pytest.mark.not_deployed("it limits the memory of one server")
 def test_queries_that_exhaust_memory_are_aborted(start):
     """The process is limited to 700 MB, and each of three queries needs that much."""

@@ -50,6 +50,7 @@ class _MallocInfo(ctypes.Structure):
 
 def _resources():
     from rewinddb.proxy.session import Query
+    from rewinddb.reql.context.row_reservations import RowReservations
     from rewinddb.reql.feeds.hub import FeedHub
     from rewinddb.server.data.live.query import LiveMemory, LiveQuery
     from rewinddb.server.data.transactions import Transactions
@@ -65,6 +66,7 @@ def _resources():
         RocksView: ("engine views", lambda view: view.is_open),
         Query: ("running queries", lambda query: query.is_running),
         Transactions: ("attempts and reservations", lambda all: len(all.running) + len(all.reserved_tables)),
+        RowReservations: ("reserved rows", lambda reservations: len(reservations.rows)),
         WriteOrder: ("rows held for the disk", lambda order: len(order.waiting)),
     }
     counts = Counter({name: 0 for name, _ in counters.values()})

@@ -6,6 +6,7 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func, SingleSelection, as_datum, as_func_or_constant
 from rewinddb.reql.streams.row_sources import as_stream
@@ -27,6 +28,7 @@ def for_each(env: Env, rows: Any, function: Func) -> dict[str, Any]:
     with WriteIsolation(env) as before:
         for chunk in before.chunks_for_queries(as_stream(env, rows)):
             for row in chunk:
+                env.pace()  # a write that is soft, or that changes nothing, need not wait
                 total = _with_results(env, total, function, row, warnings)
     if warnings:
         total["warnings"] = [*total.get("warnings", []), *dict.fromkeys(warnings)]
@@ -44,7 +46,7 @@ def _with_results(env: Env, total: dict[str, Any], function: Func, row: Any, war
     try:
         if not d.is_object(result):
             d.expect(result, "ARRAY")
-        for part in [result] if result.__class__ is dict else result:
+        for part in [result] if result.__class__ is dict else stepwise(result, env.pace):
             total = merge_stats(total, part, env.array_limit, warnings)
     except ReqlError as error:
         raise _for_each_error(error, f"{FOR_EACH_FAILED}  {error.message}", function) from error

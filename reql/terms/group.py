@@ -50,7 +50,7 @@ class Group(Operation):
         self._is_stored = is_stored  # RethinkDB then checks the group limit per row
 
     def apply(self, env: Env, rows: Rows) -> Groups:
-        return self.partition(env, rows, [each_or(func, rows, None) for func in self._funcs])
+        return self.partition(env, rows, [each_or(func, rows, None) for func in stepwise(self._funcs, env.pace)])
 
     def reads(self) -> Fields | None:
         return fields_of(self._funcs)

@@ -21,6 +21,7 @@ from rewinddb.reql.syntax.traits import ALL, RETURNS_OBJECT, SIZE_UNKNOWN
 MAX_PATTERN_BYTES: Final = 128 << 10
 MAX_GROUPS_BYTES: Final = 64 << 20  # a search records each group's offsets for each program step
 MAX_WORK: Final = 500_000_000  # program steps times text bytes; 10 s for a worst-case pattern
+MAX_CACHED_STEPS: Final = 2_000_000  # about 40 MB
 MAX_SEARCH_S: Final = 10.0  # the projected CPU time of a search beyond `MAX_WORK`
 MIN_MEASURED_S: Final = 1.0  # before a projection counts, since RE2 first has to build its automaton
 MIN_THREADED_WORK: Final = 1_000_000
@@ -30,6 +31,7 @@ class _Pattern:
     """A compiled regular expression, with the properties that each search needs cached."""
 
     __slots__ = ("groups", "search", "steps")
+    cached_steps = 0  # of all that were compiled since the cache was last cleared
 
     def __init__(self, compiled: Any) -> None:
         self.search = compiled.search
@@ -75,12 +77,18 @@ def _pattern(text: str) -> _Pattern:
     options = re2.Options()
     options.log_errors = False
     try:
-        return _Pattern(re2.compile(text.encode(), options))
+        pattern = _Pattern(re2.compile(text.encode(), options))
     except re2.error as error:
         reason = error.args[0]
         reason = reason.decode(errors="replace") if isinstance(reason, bytes) else str(reason)
         portion = reason.partition(": ")[2]
         fail(f"Error in regexp `{text}` (portion `{portion}`): {reason}")
+    _Pattern.cached_steps += pattern.steps
+    if _Pattern.cached_steps > MAX_CACHED_STEPS:  # a thousand large patterns would take gigabytes
+        _Pattern.cached_steps = pattern.steps
+        _pattern.cache_clear()
+        re2.purge()
+    return pattern
 
 
 def _search(env: Env, pattern: _Pattern, raw: bytes) -> Any:

@@ -87,6 +87,8 @@ def test_deep_data_are_left_out_of_messages():
 
 def test_long_data_is_truncated():
     assert trunc_print("x" * 298) == '"' + "x" * 298 + '"'
+    for large in ([[]] * 500, {f"{n}": n for n in range(500)}, [[1] * 500, 2]):
+        assert trunc_print(large) == print_datum(large)[:297] + "..."
     assert trunc_print("x" * 299) == '"' + "x" * 296 + "..."
     assert trunc_print("é" * 200).endswith("é...")
     assert len(trunc_print("é" * 200).encode()) <= 300

@@ -5,6 +5,7 @@ import os
 import socket
 import ssl
 import struct
+from types import SimpleNamespace
 
 import pytest
 import pytest_twisted
@@ -329,6 +330,21 @@ async def test_tls(serving, certificate, frame):
         return receive_all(dial(server.port, struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)))
 
     assert b"SUCCESS" not in await in_thread(without_tls)
+
+
+@pytest.mark.slow
+@pytest_twisted.ensureDeferred
+async def test_tls_handshakes_wait_for_their_turn_without_timing_out(serving, certificate):
+    options, path = certificate
+    server, queued = await serving(tls=options), []
+    scheduler = server.clients.tls_scheduler
+    server.clients.tls_scheduler = SimpleNamespace(is_busy=True, enqueue=queued.append, run=scheduler.run)
+    login = in_thread(r.connect, "localhost", server.port, ssl={"ca_certs": str(path)}, timeout=60)
+    await until(lambda: queued)
+    assert (len(server.clients.connections), server.clients.unauthenticated, login.called) == (1, 0, False)
+    queued.pop()()
+    assert server.clients.unauthenticated == 1
+    await in_thread((await login).close)
 
 
 @pytest.mark.slow

@@ -269,3 +269,45 @@ def test_nothing_is_raised_outside_queries(bench: Bench) -> None:
     for _ in range(SIGNALS_PER_STEP * 2):
         bench.guard.check(0, frame)
     assert bench.ended == []
+
+
+class Queue:
+    def __init__(self, memory: Memory, share: float) -> None:
+        self.memory, self.size = memory, int(share * memory.max_bytes)
+        memory.used += self.size
+
+    def queued_bytes(self) -> int:
+        return self.size
+
+    def overflow(self) -> None:
+        self.memory.used -= self.size
+        self.size = 0
+
+
+@pytest.mark.parametrize(
+    ("shares", "query_share", "overflowed", "is_aborted"),
+    [
+        ((0.2, 0.5, 0.29), 0.02, [False, True, False], False),
+        ((0.01, 0.02, 0.01), 0.02, [False] * 3, True),  # something else has filled the memory
+        ((0.2, 0.4, 0.1), 0.3, [False, True, False], False),
+        ((0.1, 0.1, 0.1), 0.5, [False] * 3, True),
+    ],
+)
+def test_largest_queue_overflows_before_a_smaller_query_is_aborted(
+    bench: Bench, shares: tuple[float, ...], query_share: float, overflowed: list[bool], is_aborted: bool
+) -> None:
+    memory = bench.memory
+    queues = [Queue(memory, share) for share in shares]
+    memory.used = int(memory.max_bytes * (1.01 - query_share))
+    bench.guard = QueryGuard(bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues)
+
+    def work() -> None:
+        memory.used += int(memory.max_bytes * query_share)
+        bench.signal()
+        bench.pool.sleep(1)
+        bench.signal()
+
+    bench.run(evaluating(work))
+    bench.clock.pump([0, 0, 1, 0])
+    assert [not queue.size for queue in queues] == overflowed
+    assert [error is not None for _, error in bench.ended] == [is_aborted]

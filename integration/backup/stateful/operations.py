@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from hypothesis import strategies as st
 from rethinkdb import r
 
+from integration.kit.cluster_clients import SLOW_ONE
+
 KEYS = (1, 2)
 TAGS = ("a", "b", "c")
 FLAG, COUNTER, ARRAY = FIELDS = ("flag", "n", "tags")
@@ -31,9 +33,13 @@ def _update(text, in_reql, in_python):
 
 
 def _add(amount):
-    return _update(
-        f"n += {amount}", lambda row: {COUNTER: row[COUNTER] + amount}, lambda row: {COUNTER: row[COUNTER] + amount}
-    )
+    """With one amount, the function is so slow for one row in five that it yields."""
+
+    def in_reql(row):
+        added = r.branch(row[COUNTER] % 5 == 0, SLOW_ONE, 1) if amount == 1 else amount
+        return {COUNTER: row[COUNTER] + added}
+
+    return _update(f"n += {amount}", in_reql, lambda row: {COUNTER: row[COUNTER] + amount})
 
 
 def _append(tag):

@@ -132,3 +132,12 @@ def test_large_document_is_not_parsed_inline():
         assert world.run(query)["replaced"] == 1
         body = ReQLEncoder().encode([1, r.table("t").get(size).update({"text": "z" * size}), {}]).encode()
         assert (world.evaluator.try_inline(body, world.context("admin")) is not None) == is_inline
+
+
+def test_yields_within_a_value_are_no_steps_of_an_index_function(monkeypatch):
+    """Otherwise an index would lose rows that an earlier release has indexed."""
+    monkeypatch.setattr("rewinddb.reql.runtime.values.MAX_YIELDS_PER_ROW", 1)
+    world = SmallWorld()
+    world.make_table("t", [{"id": 1, "items": [[n] for n in range(2000)]}])
+    world.run(r.table("t").index_create("is_set", lambda row: row["items"] == row["items"].set_union([])))
+    assert world.run(r.table("t").get_all(r.expr(val=True), index="is_set").count()) == 1

@@ -142,6 +142,20 @@ def test_backlog_is_bounded_in_bytes():
     assert (idle_feed.take_skipped(), idle_feed.queued_count) == (18, 2)
 
 
+def test_memory_shortage_overflows_only_the_feeds_that_lag():
+    harness = HubHarness()
+    stalled, failed, current = (harness.hub.subscribe(TABLE, 1000) for _ in range(3))
+    failed.fail(ReqlOpFailedError("It never reads the changes, but keeps them alive."))
+    for _ in range(10):
+        taken(current)
+        harness.change(b"a", new=bytes(100_000))
+    [queue] = harness.hub.queues()
+    assert queue.queued_bytes() == pytest.approx(1_000_000, rel=0.01)
+    queue.overflow()
+    assert queue.queued_bytes() == pytest.approx(100_000, rel=0.01)
+    assert (stalled.take_skipped(), current.take_skipped(), len(taken(current))) == (10, 0, 1)
+
+
 @pytest.mark.slow
 def test_long_backlog_is_freed_without_recursion():
     harness = HubHarness()
