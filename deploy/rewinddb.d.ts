@@ -1,7 +1,8 @@
 // Adds RewindDB's options and fields to the types of rethinkdb-ts. Copy it next to your sources: docs/javascript.md.
 import 'rethinkdb-ts';
 
-declare module 'rethinkdb-ts/lib/types' {
+// In an ES module, the path resolves only with its extension.
+declare module 'rethinkdb-ts/lib/types.js' {
   interface RunOptions {
     /** Runs the query as a serializable transaction. */
     atomic?: boolean;

@@ -4,20 +4,25 @@ Each runs against a server, and through one to another (a real RethinkDB where R
 """
 
 import json
+import os
 import re
 import shlex
 import shutil
 import subprocess
+import sys
+from pathlib import Path
 
 import pytest
 
 from integration import DEADLINE_S, ROOT
 from integration.cli.test_hints import check_index_hints
 from integration.kit.javascript import programs  # noqa: F401 - a fixture
-from integration.reql.test_resumed_feeds import check_reconnect_loop
+from integration.reql.test_resumed_feeds import SILENCE_S, LoopEnded, check_reconnect_loop, hastened
 from tests.manual.code_blocks import read_blocks
 
 pytestmark = pytest.mark.needs("npm")
+
+TYPE_CHECK = ("npx", "--no", "--", "tsc", "--noEmit", "--strict", "--target", "es2022", "--types", "node")
 
 
 @pytest.fixture(params=["server", pytest.param("front", marks=pytest.mark.not_deployed("its server is a proxy"))])
@@ -29,6 +34,14 @@ def output_of(command, directory):
     done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
+
+
+def new_project(directory, installed, kind):
+    """Returns an empty npm package of this `type`, with the packages that are installed in another one."""
+    (project := directory / "project").mkdir()
+    (project / "package.json").write_text(json.dumps({"type": kind}))
+    (project / "node_modules").symlink_to(installed / "node_modules")
+    return project
 
 
 @pytest.mark.parametrize("program", ["official", "dash", "typescript", "orm"])
@@ -64,24 +77,64 @@ def test_examples_of_the_manual_compile_and_print_what_their_comments_say(start,
             assert code_in("console").splitlines() == ["$ node bank.mjs", *expected]
 
 
+@pytest.mark.parametrize(
+    ("kind", "module"), [("module", "nodenext"), ("commonjs", "nodenext"), ("module", "preserve")], ids=str
+)
+def test_declarations_apply_in_each_kind_of_project(kind, module, programs, tmp_path):  # noqa: F811
+    """`--module preserve` resolves modules as a bundler does."""
+    project = new_project(tmp_path, programs, kind)
+    shutil.copy(ROOT / "deploy/rewinddb.d.ts", project)
+    code = "".join(block.code for block in read_blocks("docs/javascript.md") if block.language == "typescript")
+    imports = re.compile(r"^import .*\n", re.MULTILINE)  # CommonJS has no `await` outside of functions
+    (project / "bank.ts").write_text(
+        f"{''.join(imports.findall(code))}async function main() {{{imports.sub('', code)}}}"
+    )
+    output_of([*TYPE_CHECK, "--module", module, "bank.ts", "rewinddb.d.ts"], project)
+
+
+def test_vitest_setup_of_the_manual_isolates_files_and_removes_its_server(programs, tmp_path):  # noqa: F811
+    project = new_project(tmp_path, programs, "module")
+    (project / "test").mkdir()
+    blocks = [block.code for block in read_blocks("docs/testing-applications.md") if block.language == "typescript"]
+    files = {re.match(r"// ([\w./]+)", code)[1]: code for code in blocks}
+    files["test/same_table.test.ts"] = files["test/people.test.ts"]
+    for name, code in files.items():
+        (project / name).write_text(code)
+    output_of([*TYPE_CHECK, "--skipLibCheck", "--module", "nodenext", *files], project)
+
+    (scratch := tmp_path / "scratch").mkdir()
+    path = f"PATH={Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    vitest = ["env", path, f"TMPDIR={scratch}", "npx", "--no", "--", "vitest", "run", "--reporter=json"]
+    assert json.loads(output_of(vitest, project))["numPassedTests"] == 2
+    assert list(scratch.glob("rewinddb-*")) == []
+
+
 def test_reconnect_loop_of_the_manual_stays_correct(programs, tmp_path):  # noqa: F811
     [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function* follow" in block.code]
     (programs / "follow.mts").write_text(
         "import { r, type Connection, type RStream } from 'rethinkdb-ts';"
-        + loop
-        + """const ports = process.argv.slice(2).map(Number);
+        + hastened(loop, ("heartbeat: 10", "heartbeat: 1"), ("60_000", str(SILENCE_S * 1000)))
+        + """const [ports, login] = JSON.parse(process.argv[2]);
         let turn = 0;
-        const connect = () => r.connect({ host: '127.0.0.1', port: ports[turn++ % ports.length] });
-        for await (const rows of follow(connect, r.table('cards').filter({ open: true })))
-          console.log(JSON.stringify([...rows.keys()]));"""
+        const connect = () => r.connect({ host: '127.0.0.1', port: ports[turn++ % ports.length], ...login });
+        try {
+          for await (const rows of follow(connect, r.table('cards').filter({ open: true })))
+            console.log(JSON.stringify([...rows.keys()]));
+        } catch (error) {
+          console.log(JSON.stringify(String(error.cause ?? error)));
+        }"""
     )
     flags = ["--noCheck", "--module", "nodenext", "--target", "es2022"]
     output_of(["npx", "--no", "--", "tsc", *flags, "follow.mts"], programs)
 
-    def subscribe(ports):
-        with subprocess.Popen(["node", "follow.mjs", *map(str, ports)], cwd=programs, stdout=subprocess.PIPE) as node:
+    def subscribe(ports, **login):
+        command = ["node", "follow.mjs", json.dumps([ports, login])]
+        with subprocess.Popen(command, cwd=programs, stdout=subprocess.PIPE) as node:
             try:
-                yield from map(json.loads, node.stdout)
+                for item in map(json.loads, node.stdout):
+                    if isinstance(item, str):
+                        raise LoopEnded(item)
+                    yield item
             finally:
                 node.kill()
 

@@ -5,14 +5,17 @@ import os
 from contextlib import closing
 
 import pytest
-from rethinkdb import r
+from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
+from integration.kit.proxied_source import SlowLink
 from integration.kit.waiting import wait_until
 from tests.manual.code_blocks import read_blocks
 
 CARDS, SYSTEM = r.table("cards"), r.db("rethinkdb")
 OPEN_CARDS = CARDS.filter({"open": True})
+SILENCE_S = 4
+MAX_ITEMS = 60  # that a test reads from a reconnect loop while it waits for a change
 
 
 @pytest.mark.not_deployed("it stops its server")
@@ -45,8 +48,24 @@ def test_rows_older_than_the_log_leave_a_filter_after_a_crash(start, tmp_path):
             assert [(item["old_val"], item["new_val"]) for item in missed] == [(rows[0], None), (rows[1], None)]
 
 
+class LoopEnded(Exception):
+    """A reconnect loop has raised the error that is described."""
+
+
+def hastened(code, *replacements):
+    """Shortens the waits of a loop of the manual."""
+    for old, new in replacements:
+        assert code.count(old) == 1, old
+        code = code.replace(old, new)
+    return code
+
+
 def check_reconnect_loop(directory, subscribe):
-    """`subscribe(ports)` yields the keys of OPEN_CARDS after each change and heartbeat."""
+    """Checks the manual's loop in one language.
+
+    `subscribe(ports, **login)` yields the keys of OPEN_CARDS after each change and heartbeat, or raises LoopEnded. It
+    requests a heartbeat every second, and reconnects after SILENCE_S without one.
+    """
     with closing(Cluster(directory, is_proxied=False)) as cluster:
         leader = cluster.grow(3).leader()
         ports = [member.driver_port for member in (leader, *cluster.followers())]
@@ -57,7 +76,7 @@ def check_reconnect_loop(directory, subscribe):
         with closing(subscribe(ports)) as copies:
 
             def expect(keys):
-                assert any(set(copy) == set(keys) for copy in itertools.islice(copies, 8)), keys
+                assert any(set(copy) == set(keys) for copy in itertools.islice(copies, MAX_ITEMS)), keys
 
             expect("ab")
             leader.kill()
@@ -72,17 +91,44 @@ def check_reconnect_loop(directory, subscribe):
                 CARDS.insert({"id": "d", "open": True}).run(conn)
                 expect("bd")
 
+        _check_silent_connection(cluster.leader(), subscribe)
+        _check_permanent_errors(cluster.leader(), subscribe)
+
+
+def _check_silent_connection(member, subscribe):
+    with closing(SlowLink(member.driver_port)) as link, closing(subscribe([link.port, member.driver_port])) as copies:
+        next(copies)
+        link.rate = 1e-9  # the connection stays open, but no response arrives
+        try:
+            with member.connect() as conn:
+                CARDS.insert({"id": "e", "open": True}).run(conn)
+            assert any("e" in copy for copy in itertools.islice(copies, MAX_ITEMS))
+        finally:
+            link.rate = None
+
+
+def _check_permanent_errors(member, subscribe):
+    with member.connect() as conn:
+        SYSTEM.table("users").insert({"id": "guest", "password": "right"}).run(conn)
+    for password, message in (("wrong", "Wrong password"), ("right", "`read` permission")):
+        copies = subscribe([member.driver_port], user="guest", password=password)
+        with closing(copies), pytest.raises(LoopEnded, match=message):
+            next(copies)
+
 
 def manual_loop():
     [code] = [block.code for block in read_blocks("docs/changefeeds.md") if "def follow" in block.code]
-    exec(code, page := {})
+    exec(hastened(code, ("heartbeat=10", "heartbeat=1"), ("wait=60", f"wait={SILENCE_S}")), page := {})
     return page["follow"]
 
 
 def test_reconnect_loop_of_the_manual_stays_correct(tmp_path):
-    def subscribe(ports):
+    def subscribe(ports, **login):
         in_turn = itertools.cycle(ports)
-        return manual_loop()(lambda: r.connect("127.0.0.1", next(in_turn)), OPEN_CARDS)
+        try:
+            yield from manual_loop()(lambda: r.connect("127.0.0.1", next(in_turn), **login), OPEN_CARDS)
+        except errors.ReqlError as error:
+            raise LoopEnded(error.message) from error
 
     check_reconnect_loop(tmp_path, subscribe)
 

@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 EXECUTABLE = ("sh", "console", "python")
 """The languages that are run. In `console`, only the lines with a prompt are commands."""
 SHOWN_ONLY = ("text", "diff", "json", "yaml", "javascript", "typescript", "nginx", "caddyfile")
-"""Not run by `test_guides.py`. `integration/proxy/test_drivers_js.py` runs the programs of docs/javascript.md."""
+"""Not run by `test_guides.py`. `integration/proxy/test_drivers_js.py` runs the JavaScript and TypeScript programs."""
 
 BLOCK = re.compile(
     r"^(?:<!-- (?:not run: (?P<reason>[^\n]+?)|file: (?P<file>\S+)) -->\n+)?"
