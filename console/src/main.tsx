@@ -1,5 +1,6 @@
 import { render } from 'preact';
 import { App } from './app';
+import { keepFocus } from './components/lost_focus';
 import './styles/base.css';
 import './styles/controls.css';
 import './styles/frame.css';
@@ -18,4 +19,5 @@ import { connection } from './state/session';
 addEventListener('pagehide', () => {
   connection.close().catch(() => undefined);
 });
+keepFocus();
 render(<App />, document.getElementById('app')!);

@@ -97,14 +97,17 @@ export function columnsOf(rows: unknown[], key: string, earlier: Column[], expan
     .flatMap(name => columnsAt([name]));
 }
 
-/** Shortens the columns of keys and UUIDs, unless all columns fit. */
+/** Shortens the columns of keys and UUIDs, as far as is needed for all columns to fit. */
 export function fitColumns(columns: Column[], key: string, widthPx: number): Column[] {
   const neededPx = columns.reduce((sum, column) => sum + column.letters * LETTER_PX + PADDING, 0);
   if (neededPx <= widthPx || columns.length === 1) return columns;
-  return columns.map(column => {
-    if (!column.isUuid && column.id !== idOf([key])) return column;
+  const spareOf = (column: Column): number => {
+    if (!column.isUuid && column.id !== idOf([key])) return 0;
     const header = column.name.length + 3 + (column.parent ? BUTTON_LETTERS : 0);
-    const most = Math.max(header, column.isUuid ? MAX_LETTERS.crowdedUuid : MAX_LETTERS.crowdedKey);
-    return { ...column, letters: Math.min(column.letters, most) };
-  });
+    const least = Math.max(header, column.isUuid ? MAX_LETTERS.crowdedUuid : MAX_LETTERS.crowdedKey);
+    return Math.max(column.letters - least, 0);
+  };
+  const sparePx = columns.reduce((sum, column) => sum + spareOf(column) * LETTER_PX, 0);
+  const share = Math.min((neededPx - widthPx) / sparePx, 1);
+  return columns.map(column => ({ ...column, letters: column.letters - share * spareOf(column) }));
 }

@@ -3,14 +3,13 @@
 // Where marks would overlap, the likeliest accident is shown. The Time page lists all of them.
 import { useRef } from 'preact/hooks';
 import { count, formatTime } from '../format';
-import type { Range } from '../state/activity';
+import { ROUTINE_TIMES, type Range } from '../state/activity';
 import { isUndo, undoneQueries } from '../state/undos';
-import { type WriteQuery, urlOf, describeCounts, labelOf, touchedRows } from '../state/writes';
+import { type WriteQuery, urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
 import { useRovingFocus } from './roving_focus';
 
 const SPACING_PX = 10, // pixels between two marks
-  CHARACTER_PX = 7.2,
-  ROUTINE = 3; // runs per day from which a query counts as routine
+  CHARACTER_PX = 7.2;
 const RANK = { single: 0, undone: 1, routine: 2, loop: 3, routineLoop: 4 };
 
 interface Mark {
@@ -22,9 +21,7 @@ interface Mark {
 
 /** Whether a mark is faded: its query is routine, has been undone, or is itself an undo. */
 const isFaded = ({ query, times = 1 }: WriteQuery): boolean =>
-  times >= ROUTINE || undoneQueries.value.has(query) || isUndo(query);
-
-const isLoop = ({ queries = 1 }: WriteQuery): boolean => queries > 1;
+  times >= ROUTINE_TIMES || undoneQueries.value.has(query) || isUndo(query);
 
 /** How likely a write is to be an accident, from 0 for the likeliest. An application's ordinary traffic is a loop. */
 function rankOf(write: WriteQuery): number {

@@ -1,9 +1,10 @@
-// Ctrl+K: finds a page, database, table, index or server by part of its name.
+// Ctrl+K: finds a page, task, database, table, index or server by part of its name.
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { type Term, r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { go } from '../state/route';
 import { canOpen } from '../state/permissions';
+import { isAdmin } from '../state/server';
 import { fetchViewed, fetchNow } from '../state/session';
 
 interface Destination {
@@ -28,6 +29,13 @@ const PAGES: Destination[] = [
   kind: 'page',
   path: [name.toLowerCase()],
 }));
+const TASKS: (Destination & { isForAdmin?: true })[] = [
+  { name: 'Undo a query', kind: 'task', path: ['time', 'writes'] },
+  { name: 'Query history', kind: 'page', path: ['time', 'writes'] },
+  { name: 'Restore to a point in time', kind: 'task', path: ['time'], isForAdmin: true },
+  { name: 'Restore a dropped table (undrop)', kind: 'task', path: ['time'], isForAdmin: true },
+  { name: 'Take a backup', kind: 'task', path: ['backups'], isForAdmin: true },
+];
 const MAX_RESULTS = 40;
 
 async function loadDestinations(): Promise<Destination[]> {
@@ -78,7 +86,8 @@ export function Search({ onClose }: { onClose: () => void }) {
           .split('.')
           .some(part => part.startsWith(words[0] ?? '')),
       );
-    return [...PAGES.filter(one => canOpen(one.path[0]!)), ...value]
+    const tasks = TASKS.filter(one => isAdmin.value || !one.isForAdmin);
+    return [...[...PAGES, ...tasks].filter(one => canOpen(one.path[0]!)), ...value]
       .filter(one => words.every(word => one.name.toLowerCase().includes(word)))
       .sort((a, b) => begins(b) - begins(a))
       .slice(0, MAX_RESULTS);
@@ -90,7 +99,10 @@ export function Search({ onClose }: { onClose: () => void }) {
     }
   };
   const navigate = (event: KeyboardEvent): void => {
-    if (event.key === 'Enter') open(found[chosen]);
+    if (event.key === 'Enter') {
+      event.preventDefault(); // or it would press the button to which the focus returns
+      open(found[chosen]);
+    }
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step === undefined) return;
     event.preventDefault();
@@ -102,7 +114,7 @@ export function Search({ onClose }: { onClose: () => void }) {
     <dialog class="palette" ref={element} onClose={onClose} aria-label="Search">
       <input
         autoFocus
-        placeholder="Table, database, index, server or page"
+        placeholder="Table, database, index, server, page or task"
         aria-label="Search"
         role="combobox"
         aria-expanded="true"

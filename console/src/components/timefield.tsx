@@ -1,10 +1,14 @@
 // Date and time inputs in the browser's time zone.
+import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Field } from './controls';
 
 const typed = (ms: number): string =>
   new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
-/** onChange: receives null when the field is cleared. */
+const LATEST = '9999-12-31T23:59:59'; // with this limit, the year ends after four digits
+
+/** A typed time is a draft until Enter is pressed or the field is left. The browser's picker takes effect at once.
+ *  onChange: receives null when the field is cleared. */
 export function TimeInput({
   label,
   value,
@@ -14,15 +18,44 @@ export function TimeInput({
   value: number | null;
   onChange: (ms: number | null) => void;
 }) {
+  const field = useRef<HTMLInputElement>(null);
+  const draft = useRef<'none' | 'begun' | 'edited'>('none');
+  const [, setRound] = useState(0);
+  useLayoutEffect(() => {
+    const text = value === null ? '' : typed(value),
+      input = field.current!;
+    if (draft.current === 'none' && (input.value !== text || input.validity.badInput)) input.value = text;
+  });
+  const discard = (): void => {
+    draft.current = 'none';
+    setRound(round => round + 1); // shows `value` again
+  };
+  const commit = (): void => {
+    const { value: text, validity } = field.current!;
+    if (draft.current === 'edited' && !validity.badInput) onChange(text ? Date.parse(text) : null);
+    discard();
+  };
+  const onKeyDown = (event: KeyboardEvent): void => {
+    if (event.key === 'Escape') discard();
+    else if (event.key === 'Enter') {
+      if (!field.current!.validity.badInput) commit();
+    } else if (draft.current === 'none' && event.key !== 'Tab') draft.current = 'begun';
+  };
   return (
     <input
+      ref={field}
       type="datetime-local"
       step="1"
+      max={LATEST}
       aria-label={label}
-      value={value === null ? '' : typed(value)}
-      onChange={event => {
-        const ms = Date.parse(event.currentTarget.value);
-        onChange(Number.isNaN(ms) ? null : ms);
+      onKeyDown={onKeyDown}
+      onInput={() => {
+        const isPicked = draft.current === 'none';
+        draft.current = 'edited';
+        if (isPicked) commit();
+      }}
+      onBlur={() => {
+        if (document.activeElement !== field.current) commit(); // it stays active while another window has the focus
       }}
     />
   );

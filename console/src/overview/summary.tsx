@@ -80,11 +80,11 @@ function Headline() {
       <div class="row wrap apart">
         <p class="headline">
           {since
-            ? `You can restore any point in time since ${formatTime(Date.parse(since))}, `
+            ? `You can restore any point in time since ${formatTime(Date.parse(since))}. `
             : 'There is no vault yet. '}
           <span class="muted">
             {since
-              ? 'but only while this disk works. A vault stores the history elsewhere.'
+              ? 'That holds only while this disk works. A vault stores the history elsewhere.'
               : 'With one, you can restore any point in time.'}
           </span>
         </p>

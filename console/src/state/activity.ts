@@ -23,7 +23,8 @@ const RETRY_MS = 15_000;
 const STORAGE_KEY = 'rewinddb.console.activity';
 const YEAR = 366 * 24 * 60 * MINUTE;
 const OVERLAP_MS = 10 * MINUTE; // is counted again, for the writes that were still running
-const ROUTINE_TIMES = 3;
+/** The runs per day from which a query counts as routine. */
+export const ROUTINE_TIMES = 3;
 
 /** The bucket size in seconds that gives at most STEPS buckets. Only short spans get buckets below a minute. */
 function stepOf(spanMs: number): number {

@@ -17,6 +17,8 @@ const isPartial = (undo: Done): boolean =>
 /** Successful undos that covered their queries completely, newest first. */
 export const done = signal<Done[]>([]);
 
+const undoIds = signal(new Set<Done['undo']>()); // also those of partial undos
+
 export async function loadUndos(): Promise<void> {
   const found = await fetchNow<Done[]>(
     system('undos')
@@ -37,6 +39,7 @@ export async function loadUndos(): Promise<void> {
       )
       .orderBy(r.desc('finished')),
   );
+  undoIds.value = new Set(found.map(one => one.undo));
   done.value = found.filter(one => !isPartial(one));
 }
 
@@ -62,4 +65,4 @@ export async function conflictLines(id: string): Promise<string[]> {
   return lines;
 }
 
-export const isUndo = (query: string): boolean => done.value.some(one => one.undo === query);
+export const isUndo = (query: string): boolean => undoIds.value.has(query);

@@ -13,6 +13,8 @@ export const labelOf = (user: string): string => user || 'An unknown user';
 /** The number of existing rows that a query changed or deleted. */
 export const touchedRows = ({ changed, deleted }: WriteQuery): number => changed + deleted;
 
+export const isLoop = ({ queries = 1 }: WriteQuery): boolean => queries > 1;
+
 /** A short summary of row counts. */
 export function describeCounts({
   inserted,

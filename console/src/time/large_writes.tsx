@@ -2,16 +2,29 @@
 import { useState } from 'preact/hooks';
 import { plural, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
+import { ROUTINE_TIMES } from '../state/activity';
 import { href } from '../state/route';
-import { undoneQueries } from '../state/undos';
-import { urlOf, describeCounts, labelOf } from '../state/writes';
+import { isUndo, undoneQueries } from '../state/undos';
+import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
 import { WRITES } from './writes';
 
 const SHOWN = 8;
+const RESERVED = 3; // places for queries, and as many for loops, so that neither kind hides the other
+
+/** The writes that fit the short list. Routine loops are ordinary traffic, so only undos come after them. */
+function largestOf(writes: LargeWriteRow[]): LargeWriteRow[] {
+  const tierOf = (one: LargeWriteRow): number =>
+    isUndo(one.query) ? 2 : Number(isLoop(one) && one.times >= ROUTINE_TIMES);
+  const ranked = writes.toSorted((a, b) => tierOf(a) - tierOf(b) || touchedRows(b) - touchedRows(a));
+  const reserved = [false, true].flatMap(kind =>
+    ranked.filter(one => tierOf(one) === 0 && isLoop(one) === kind).slice(0, RESERVED),
+  );
+  return [...new Set([...reserved, ...ranked])].slice(0, SHOWN);
+}
 
 export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
   const [isAll, setAll] = useState(false);
-  const shown = (isAll ? writes : writes.slice(0, SHOWN)).toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time));
+  const shown = (isAll ? writes : largestOf(writes)).toSorted((a, b) => Date.parse(b.time) - Date.parse(a.time));
   return (
     <section class="card">
       <header class="row wrap apart">

@@ -8,6 +8,7 @@ import type { UndoJob, WrittenValue } from '../reql/rows';
 
 const WHOLE_ROWS = '',
   OTHER_FIELDS = '...';
+const REMOVED = 'missing'; // in place of the JSON text of a written value
 
 export interface Selection {
   /** The boxes that there were at the user's last choice. */
@@ -66,12 +67,19 @@ function WrittenValues({
       {values.map((one, at) => (
         <p class="row wrap written-value" key={at}>
           <span class="muted">
-            Wrote <code class="wraps">{one.value_json}</code> in {one.is_exact ? '' : 'at least '}
+            {one.value_json === REMOVED ? (
+              'Removed the field'
+            ) : (
+              <>
+                Wrote <code class="wraps">{one.value_json}</code>
+              </>
+            )}{' '}
+            in {one.is_exact ? '' : 'at least '}
             {one.rows.toLocaleString('en-US')} of {plural(total, 'row')}
           </span>
           {one.is_whole && (one.rows > 1 || at === 0) && (
             <button class="link" onClick={() => onSelect(one)}>
-              Only this value
+              {one.value_json === REMOVED ? 'Only these rows' : 'Only this value'}
             </button>
           )}
         </p>

@@ -13,7 +13,8 @@ import { urlOf, describeAddresses, describeCounts, labelOf } from '../state/writ
 
 /** The path segment of this page, in place of a query ID. */
 export const WRITES = 'writes';
-const OF_DATA = new Set(['database', 'table', 'index', 'write hook']);
+const OF_DATA = new Set(['database', 'table', 'index']);
+const OF_TABLE = new Set(['schema', 'write hook']);
 const SHOWN = 200;
 const SPANS = [
   ['-1h', 'The last hour'],
@@ -34,13 +35,16 @@ async function loadWrites(since: string, options: object, signal: AbortSignal): 
   }
 }
 
+function describeChange({ change, what, name }: WriteRow['changes'][number]): string {
+  if (OF_TABLE.has(what)) return `${change} the ${what} of ${name}`;
+  return OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`;
+}
+
 function Line({ write }: { write: WriteRow }) {
   const isOfRows = write.inserted + write.changed + write.deleted > 0;
   const mayUndo = isAdmin.value || write.user === session.value?.user;
   const { largest, variants } = write;
-  const changes = write.changes
-    .map(({ change, what, name }) => (OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`))
-    .join(', ');
+  const changes = write.changes.map(describeChange).join(', ');
   return (
     <li>
       <span class="muted nowrap">{formatTime(msOf(write.time), true)}</span>
