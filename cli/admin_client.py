@@ -17,8 +17,15 @@ from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
-from rewinddb.cli.table_hints import format_suggestion, suggest_tables
-from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r
+from rewinddb.cli.table_hints import KnownNames, explain_unknown_table
+from rewinddb.dump.driver_client import (
+    CONNECTION_ERRORS,
+    RAW_FORMATS,
+    ConnectionParams,
+    DriverSession,
+    ServerUnreachable,
+    r,
+)
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
 from rewinddb.model.errors import RewindError, ToolFailed
@@ -54,8 +61,8 @@ class AdminClient:
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Adds a suggestion to an error about an unknown table, whichever command has raised it."""
-        if isinstance(error, RewindError) and (tables := suggest_tables(error, self.run)):
-            error.hint = f"{format_suggestion(tables)} {error.hint}".strip()
+        if isinstance(error, RewindError) and not _ends_contact(error):
+            explain_unknown_table(error, KnownNames(self.run))
         self._session.close()
 
     @property
@@ -198,6 +205,12 @@ class AdminClient:
                 if row["state"] in (SUCCESSFUL, FAILED):
                     return row
                 time.sleep(POLL_INTERVAL_S)
+
+
+def _ends_contact(error: RewindError) -> bool:
+    """Whether the server is out of reach, or the user does not want to wait for it."""
+    is_cancelled = isinstance(error.__context__, KeyboardInterrupt)
+    return is_cancelled or isinstance(error, ServerUnreachable) or isinstance(error.__cause__, CONNECTION_ERRORS)
 
 
 def system_table(name: str, **options: str) -> Any:

@@ -18,7 +18,7 @@ from msgspec import to_builtins
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
-from rewinddb.cli.click_classes import SectionedCommand, SectionedGroup
+from rewinddb.cli.click_classes import EXISTING_TABLE, SectionedCommand, SectionedGroup
 from rewinddb.cli.local_times import (
     TARGET,
 )
@@ -56,7 +56,7 @@ DEPTHS: Final = ("manifest", "files", "rows")
 
 
 @click.command("backup", cls=SectionedCommand, epilog=EXIT_CODES)
-@export_option
+@export_option(kind=EXISTING_TABLE)
 @click.option("--name", help="Its name in the system tables `backups` and `backup_log`.")
 @click.option("--max-rate", type=click.IntRange(1), metavar="BYTES", help="Limit in bytes per second.")
 @click.option("--full", is_flag=True, help="Store all rows, not only those that changed since the last backup.")

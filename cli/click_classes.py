@@ -16,7 +16,6 @@ import click
 
 from rewinddb.cli.usage_hints import command_hint, option_hint, usage_examples
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.user_paths import expand_home
 
 OWN_OPTIONS: Final = "Options"
@@ -34,6 +33,23 @@ class SectionOption(click.Option):
     def __init__(self, *names: Any, section: str = OWN_OPTIONS, **more: Any) -> None:
         super().__init__(*names, **more)
         self.section = section
+
+
+class TableAlias(click.Option):
+    """`--table`, for a command whose first argument names tables. `SectionedCommand` passes it on as that argument."""
+
+
+class TableType(click.types.StringParamType):
+    """The type of a parameter that names tables of the server. It says which ones a hint may suggest."""
+
+    def __init__(self, *, takes_existing: bool, takes_dropped: bool) -> None:
+        self.takes_existing = takes_existing
+        self.takes_dropped = takes_dropped
+
+
+ANY_TABLE: Final = TableType(takes_existing=True, takes_dropped=True)
+EXISTING_TABLE: Final = TableType(takes_existing=True, takes_dropped=False)
+DROPPED_TABLE: Final = TableType(takes_existing=False, takes_dropped=True)
 
 
 class PathArgument(click.Path):
@@ -69,14 +85,25 @@ class SectionedCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
-            return super().parse_args(ctx, args)
+            return super().parse_args(ctx, [*self._tables_as_arguments(ctx, args), *args])
         except click.NoSuchOption as error:
-            known, option = [name for param in self.params for name in param.opts], error.option_name
-            near = did_you_mean(option.lstrip("-"), [name[2:] for name in known if name.startswith("--")])
-            hint = option_hint(_path(ctx), option, known) or near.replace("`", "`--", 1)
+            options = [param for param in self.get_params(ctx) if isinstance(param, click.Option) and not param.hidden]
+            option = error.option_name
+            hint = option_hint(_path(ctx), option, [name for param in options for name in param.opts])
             ctx.fail(f"No such option '{option}'. {hint}".rstrip() + usage_examples(_path(ctx)))
         except click.UsageError as error:
             ctx.fail(error.format_message() + usage_examples(_path(ctx)))
+
+    def _tables_as_arguments(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Returns the values of the command's `TableAlias`, which stand for its first arguments."""
+        alias = next((param for param in self.params if isinstance(param, TableAlias)), None)
+        if alias is None:
+            return []
+        tables: list[str] = self.make_parser(ctx).parse_args(list(args))[0].get(str(alias.name), [])
+        first = next(param for param in self.params if isinstance(param, click.Argument))
+        if len(tables) > 1 and first.nargs == 1:
+            raise click.UsageError("This command takes one table. Give --table only once.")
+        return tables
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         write_option_sections(self, ctx, formatter)
@@ -101,12 +128,15 @@ class SectionedGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Resolves a subcommand, or fails with a usage error that suggests the closest name."""
+        """Resolves a subcommand, or fails with a usage error that has a hint or lists the subcommands."""
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
-            known, path = self.list_commands(ctx), _path(ctx)
-            hint = command_hint(path, args, known) or did_you_mean(name, known)
-            ctx.fail(f"No such command '{name}'." + (f" {hint}" if hint else usage_examples(path)))
+            path = _path(ctx)
+            if hint := command_hint(path, args, self.list_commands(ctx)):
+                ctx.fail(f"No such command '{name}'. {hint}")
+            formatter = ctx.make_formatter()
+            self.format_commands(ctx, formatter)
+            ctx.fail(f"No such command '{name}'.{usage_examples(path)}\n\n{formatter.getvalue().rstrip()}")
         return super().resolve_command(ctx, args)
 
 

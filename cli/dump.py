@@ -31,6 +31,7 @@ from rewinddb.cli.options import (
     pop_load_options,
     rename_option,
     same_server,
+    table_option,
 )
 from rewinddb.cli.output import EXIT_INCOMPLETE, EXIT_OK, Output
 from rewinddb.model.errors import BadSetting
@@ -101,7 +102,7 @@ def dump(
 
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
 @click.argument("file", type=PathArgument(allow_dash=True), nargs=-1, required=True, metavar="FILE | DIR [DIR ...]")
-@import_option
+@import_option()
 @rename_option
 @click.option("--no-users", is_flag=True, help="Do not restore users and permissions.")
 @click.option("--temp-dir", type=PathArgument(exists=True, file_okay=False), help="With FILE -: buffer directory.")
@@ -137,14 +138,17 @@ def restore(
                 f"Under its original name, `{command}` loads it, even without the other files.",
             )
         if not has_directories and path is not None and not path.is_file():
-            raise BadSetting(f"Archive file does not exist: {file[0]}")
+            raise BadSetting(
+                f"Archive file does not exist: {file[0]}",
+                "" if ".tar" in path.name else "(To restore a past state, give --to TARGET and --table DB.TABLE.)",
+            )
         if not has_directories and (salvage or dry_run):
             raise BadSetting("--salvage and --dry-run need a data directory of RethinkDB, not an archive.")
         options = RestoreOptions(
             target=pop_connection_params(flags),
             file=path,
             selection=Selection.parse(selected),
-            renames=Renames.parse(renames),
+            renames=Renames.parse(renames, Selection.parse(selected)),
             with_users=not no_users,
             temp_dir=temp_dir,
             show_progress=not output.quiet,
@@ -162,7 +166,7 @@ def restore(
 @click.option(
     "-d", "--directory", type=PathArgument(path_type=Path), help="Directory to create. [rethinkdb_export_DATE]"
 )
-@export_option
+@export_option()
 @click.option(
     "--format",
     "file_format",
@@ -225,8 +229,14 @@ def export(
     "-d", "--directory", type=PathArgument(exists=True, file_okay=False, path_type=Path), help="Written by `export`."
 )
 @click.option("-f", "--file", type=PathArgument(exists=True, dir_okay=False, path_type=Path), help="File to load.")
-@click.option("--table", metavar="DB.TABLE", help="Table to load --file into.")
-@import_option
+@click.option(
+    "--table",
+    "tables",
+    multiple=True,
+    metavar="DB[.TABLE]",
+    help="The table to load --file into. With --directory: only this table or database; may be repeated.",
+)
+@click.option("-i", "--import", "selected", multiple=True, metavar="DB[.TABLE]", help="With --directory: as --table.")
 @click.option(
     "--format", "file_format", type=click.Choice(["json", "csv", "tsv", "ndjson"]), help="Format of --file. [by name]"
 )
@@ -244,7 +254,7 @@ def export(
 def import_(
     directory: Path | None,
     file: Path | None,
-    table: str | None,
+    tables: tuple[str, ...],
     selected: tuple[str, ...],
     file_format: str | None,
     encoding: str | None,
@@ -263,6 +273,9 @@ def import_(
     from rewinddb.dump.imports import ImportOptions, import_files
 
     output = Output(flags)
+    table = tables[-1] if tables and directory is None else None
+    if directory is not None:
+        selected += tables
     only_for_file = {
         "--table": table,
         "--format": file_format,
@@ -320,14 +333,7 @@ def _check_import(
 
 
 @click.command("index-rebuild", cls=SectionedCommand, epilog=_EXIT_CODES)
-@click.option(
-    "-r",
-    "--rebuild",
-    "selected",
-    multiple=True,
-    metavar="DB|DB.TABLE",
-    help="Only this database or table; may be repeated.",
-)
+@table_option("-r", "--rebuild")
 @click.option("-n", "concurrent", type=click.IntRange(1), default=1, help="Indexes to build in parallel. [1]")
 @click.option("--force", is_flag=True, help="Also rebuild indexes that are not outdated.")
 @client_options

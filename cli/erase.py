@@ -10,7 +10,7 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params
+from rewinddb.cli.options import client_options, pop_connection_params, table_argument
 from rewinddb.cli.output import EXIT_CODES, Output, format_table, parse_key, print_message, string_key_hint
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
@@ -19,7 +19,7 @@ ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data director
 
 
 @click.command("erase", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.argument("table", metavar="DB.TABLE")
+@table_argument("table", "DB.TABLE")
 @click.argument("keys", nargs=-1, required=True, metavar="KEY [KEY]...")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--keep-copies", is_flag=True, help="Leave the tables that restores and undos copied from this one.")

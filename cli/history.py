@@ -15,7 +15,7 @@ from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
 )
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, table_argument
 from rewinddb.cli.output import (
     EXIT_CODES,
     EXIT_FAILED,
@@ -38,7 +38,7 @@ MAX_VERSIONS: Final = 100_000
 
 
 @click.command("history", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.argument("table", metavar="DB.TABLE")
+@table_argument("table", "DB.TABLE")
 @click.argument("key")
 @click.option(
     "--limit", "-n", type=click.IntRange(1, MAX_VERSIONS), metavar="N", help="List only the newest N, newest first."
@@ -96,7 +96,7 @@ def _format_position(log_index: int, time: str | None) -> str:
 
 
 @click.command("diff", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
+@table_argument("names", "[DB[.TABLE]]...", nargs=-1)
 @click.option(
     "--from", "start", required=True, type=TARGET, metavar="TARGET", help=f"The earlier state: {RECOVERY_TARGETS}"
 )

@@ -15,7 +15,7 @@ import click
 from click.core import ParameterSource
 
 from rewinddb.cli.certificate_scope import TLS_CERT_VARIABLE, certificate_for
-from rewinddb.cli.click_classes import GENERAL, SERVER, PathArgument, SectionOption
+from rewinddb.cli.click_classes import ANY_TABLE, GENERAL, SERVER, PathArgument, SectionOption, TableAlias, TableType
 from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import TableName, parse_name
@@ -131,6 +131,8 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
     host, port = flags.pop("host_name"), flags.pop("driver_port")
     connect = flags.pop("connect")
     if connect:
+        if "(" in connect:
+            raise click.UsageError("-c takes the server's HOST:PORT. To run one query, use `rewinddb query QUERY`.")
         host, colon, port_text = connect.strip().rpartition(":")
         if not colon:
             host, port_text = connect.strip(), str(port)
@@ -209,27 +211,39 @@ def clients_option(default: int, text: str) -> Decorator:
     return click.option("--clients", type=click.IntRange(1), default=default, help=f"{text} [{default}]")
 
 
-export_option = click.option(
-    "-e",
-    "--export",
-    "selected",
-    multiple=True,
-    metavar="DB|DB.TABLE",
-    help="Only this database or table; may be repeated.",
-)
-import_option = click.option(
-    "-i",
-    "--import",
-    "selected",
-    multiple=True,
-    metavar="DB|DB.TABLE",
-    help="Only this database or table; may be repeated.",
-)
+def table_option(*other_names: str, kind: TableType | None = None) -> Decorator:
+    """Adds `--table`, which also has the names of RethinkDB's tools. With a `kind`, errors suggest tables."""
+    text = "Only this table or database; may be repeated."
+    return click.option("--table", *other_names, "selected", type=kind, multiple=True, metavar="DB[.TABLE]", help=text)
+
+
+def table_argument(name: str, metavar: str, *, nargs: int = 1, kind: TableType = ANY_TABLE) -> Decorator:
+    """Adds a first argument that names tables, and `--table` as another way to give it."""
+    return combine(
+        click.argument(name, type=kind, nargs=nargs, metavar=metavar),
+        click.option(
+            "--table",
+            "table_alias",
+            cls=TableAlias,
+            multiple=True,
+            expose_value=False,
+            metavar="DB.TABLE",
+            help="The table, in place of the argument.",
+        ),
+    )
+
+
+export_option = partial(table_option, "-e", "--export")
+import_option = partial(table_option, "-i", "--import")
 outdated_option = click.option("--read-outdated", is_flag=True, help="Read this server's own data, without a quorum.")
 
 
 rename_option = click.option(
-    "--as", "renames", multiple=True, metavar="FROM=TO", help="Restore under another name: db=db or db.t=db.t."
+    "--as",
+    "renames",
+    multiple=True,
+    metavar="[FROM=]NAME",
+    help="Restore under another name. FROM is needed to choose among several tables or databases.",
 )
 archive_options = combine(
     click.option(
@@ -239,7 +253,7 @@ archive_options = combine(
         metavar="FILE",
         help="Archive to write; - is standard output. [rethinkdb_dump_DATE.tar.gz]",
     ),
-    export_option,
+    export_option(),
     click.option("--overwrite-file", is_flag=True, help="Overwrite the archive if it exists."),
     click.option("--compress", type=click.Choice(["gz", "zst", "none"]), help="Compression. [by file name, else gz]"),
     click.option("--level", type=click.IntRange(0, 22), help="Compression level."),

@@ -100,9 +100,10 @@ class Output:
         except RewindError as error:
             if self._debug:
                 raise
+            unknown = {"unknown_name": error.unknown_name} if error.unknown_name else {}
             self.failed(
                 fields_to_options(str(error)) if name_options else str(error),
-                {"error": error.message, "hint": error.hint, "warnings": self.warnings},
+                {"error": error.message, "hint": error.hint, "warnings": self.warnings, **unknown},
                 EXIT_USAGE if isinstance(error, BadSetting) else EXIT_FAILED,
             )
         except KeyboardInterrupt:

@@ -48,7 +48,7 @@ STATE_LABELS: Final = {REPLICATING: "replicating", IN_SYNC: "in sync", NOT_REPLI
     cls=SectionedCommand, epilog=f"{EXIT_CODES} --status fails while a table is not in sync, --compare if rows differ."
 )
 @click.argument("url", required=False, metavar="[URL]")
-@export_option
+@export_option()
 @click.option("--status", is_flag=True, help="Show the progress and lag of each table.")
 @click.option(
     "--compare", is_flag=True, help="Compare with the source row by row: all tables, or DB[.TABLE] in place of URL."

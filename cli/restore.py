@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,7 @@ from rewinddb.backup.vaults.format.vault import DamagedLabel, Label
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, without_none
-from rewinddb.cli.click_classes import PathArgument, SectionedCommand
+from rewinddb.cli.click_classes import ANY_TABLE, DROPPED_TABLE, PathArgument, SectionedCommand
 from rewinddb.cli.dump import restore as restore_archive
 from rewinddb.cli.local_times import (
     TARGET,
@@ -31,6 +32,7 @@ from rewinddb.cli.options import (
     pop_connection_params,
     rename_option,
     same_server,
+    table_argument,
 )
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar, format_missing_keys, format_rate, parse_key
 from rewinddb.cli.vault_arguments import (
@@ -46,7 +48,7 @@ from rewinddb.cli.writes import list_drops
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size, format_time, plural
-from rewinddb.model.selection import Renames, parse_name
+from rewinddb.model.selection import Renames, Selection, parse_name
 from rewinddb.model.table_definition import paused_notices
 
 if TYPE_CHECKING:
@@ -67,7 +69,7 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 @click.option(
     "--history", metavar="ID", help="The history to use in a vault that two servers wrote to; `backups` lists them."
 )
-@import_option
+@import_option(kind=ANY_TABLE)
 @rename_option
 @click.option("--db-prefix", default="", metavar="TEXT", help="Prefix for database names.")
 @click.option("--db-suffix", default="", metavar="TEXT", help="Suffix for database names.")
@@ -101,7 +103,9 @@ def restore_point_in_time(
             raise BadSetting("--since needs --into.")
         if data_dir is not None:
             if into_url or any(flags[name] for name in ("selected", "renames", "keys", "replace", *AFFIXES)):
-                raise BadSetting("--data-dir restores everything; -i, --as, --key and --replace need a server (-c).")
+                raise BadSetting(
+                    "--data-dir restores everything; --table, --as, --key and --replace need a server (-c)."
+                )
             _restore_into_directory(
                 output, vault_args, server, to, data_dir, image=image, history=history, dry_run=flags["dry_run"]
             )
@@ -109,7 +113,7 @@ def restore_point_in_time(
         request = {
             "to": to,
             **split_names(flags["selected"]),
-            "as": _parse_renames(flags["renames"]),
+            "as": _parse_renames(flags["renames"], flags["selected"]),
             **{name: flags[name] for name in (*AFFIXES, "replace", "dry_run")},
             **without_none({"keys": list(map(parse_key, flags["keys"])) or None}),
         }
@@ -130,7 +134,7 @@ def restore_point_in_time(
 
 
 @click.command("undrop", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.argument("name", metavar="DB[.TABLE]")
+@table_argument("name", "DB[.TABLE]", kind=DROPPED_TABLE)
 @click.option("--list", "only_list", is_flag=True, help="List the drops of this name, and restore nothing.")
 @click.option("--drop", type=click.IntRange(1), metavar="INDEX", help="Which drop, as --list shows it. [the latest]")
 @rename_option
@@ -147,7 +151,7 @@ def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...
             if drop is not None or renames or flags["replace"] or vault_args.vault is not None:
                 raise BadSetting("--list cannot be combined with --drop, --as, --replace or --vault.")
             list_drops(output, server, dropped)
-        request = {"replace": flags["replace"], "dry_run": flags["dry_run"], "as": _parse_renames(renames)}
+        request = {"replace": flags["replace"], "dry_run": flags["dry_run"], "as": _parse_renames(renames, [name])}
         if drop is None:
             output.notice(
                 f"Using the newest drop of {dropped}. `{same_server('undrop', dropped, '--list')}` shows all."
@@ -160,10 +164,9 @@ def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...
         _restore_into_server(output, vault_args, server, request)
 
 
-def _parse_renames(texts: tuple[str, ...]) -> dict[str, str]:
-    """Converts --as FROM=TO options to a job's `as` field. Raises BadSetting."""
-    Renames.parse(texts)
-    return dict(text.split("=", 1) for text in texts)
+def _parse_renames(texts: Sequence[str], selected: Sequence[str]) -> dict[str, str]:
+    """Converts the --as options to a job's `as` field. Raises BadSetting."""
+    return Renames.parse(texts, Selection.parse(selected)).resolve(()).as_texts()
 
 
 def _restore_into_server(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -30,7 +30,7 @@ def restore_from_directories(
         if (converted := resolve_data_dir(path)) != path:
             output.notice(f"NOTE: only RethinkDB's files are read, without the later writes in {converted}.")
     with inspect_directories(paths, options) as inspection:
-        findings = inspection.findings
+        findings, options = inspection.findings, replace(options, renames=inspection.renames)
         document: dict[str, Any] = {
             "directories": list(map(str, paths)),
             "findings": msgspec.to_builtins(findings),

@@ -77,7 +77,7 @@ def restore_into_remote(
     """Runs `request`, which has the fields of a row of `restores`, from `server` or a vault into `remote`."""
     keys = list(map(primary_key_bytes, request["keys"])) if "keys" in request else None
     if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
-        raise BadSetting("--key needs exactly one table: name it with -i DB.TABLE.")
+        raise BadSetting("--key needs exactly one table: name it with --table DB.TABLE.")
     destination = remote.find()
     with _open_past_tables(output, vault_args, server, request) as (tables, position):
         if not tables:

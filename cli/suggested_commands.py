@@ -18,7 +18,7 @@ from rewinddb.cli.options import PASSWORD_FILE_VARIABLE
 _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold")  # these accept --vault URL
 _ON_SERVER: Final = (
     r"backup|query(?= ')|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
-    r"|restore(?= --to index:\d+ -i)"
+    r"|restore(?= --to index:\d+ (?:--table|-i))"
     r"|undrop(?= --drop \d+ [^-])"
 )
 _SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|{_ON_SERVER})( [^`]*)?`")

@@ -13,7 +13,7 @@ from typing import Any, TextIO
 import click
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, without_none
-from rewinddb.cli.click_classes import PathArgument, SectionedCommand, SectionOption
+from rewinddb.cli.click_classes import ANY_TABLE, PathArgument, SectionedCommand, SectionOption
 from rewinddb.cli.local_times import (
     TARGET,
 )
@@ -33,7 +33,14 @@ from rewinddb.operating_system.publishing import publish_file
     "--since", type=TARGET, metavar="TIME", help="Only writes from this time on: 2h, 05:45, or 2026-03-01T12:00:00Z."
 )
 @click.option("--until", type=TARGET, metavar="TIME", help="Only writes up to this time. [now]")
-@click.option("--table", "tables", multiple=True, metavar="DB[.TABLE]", help="Only writes to this table or database.")
+@click.option(
+    "--table",
+    "tables",
+    type=ANY_TABLE,
+    multiple=True,
+    metavar="DB[.TABLE]",
+    help="Only writes to this table or database.",
+)
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
 @click.option(
     "--field",

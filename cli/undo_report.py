@@ -103,7 +103,7 @@ def format_equivalent_restore(restore: Row) -> list[str]:
     return [
         f"This undo covers most of {restore['table']}, and nobody has written to the table since.",
         "A restore gives the same rows in a fraction of the time, but discards any write from now on:",
-        f"    {same_server('restore', '--to', restore['to'], '-i', restore['table'], '--replace')}",
+        f"    {same_server('restore', '--to', restore['to'], '--table', restore['table'], '--replace')}",
         "",
     ]
 

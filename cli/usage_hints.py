@@ -1,5 +1,6 @@
-"""What a usage error suggests. A wrong word is more often another tool's word than a typo, so meaning comes first.
+"""What a usage error suggests: a word that has only one meaning here, or a close misspelling.
 
+A wrong hint is worse than none, so a word that could mean two things is not listed, and gets the list of commands.
 Commands are named by their path below `rewinddb`, such as `branch create`.
 """
 
@@ -8,8 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import Final
 
+_SHORT_NAME_LETTERS: Final = 3
 _TASKS: Final = {
-    "tables databases dbs db table list ls show": (
+    "tables databases dbs": (
         """`rewinddb query 'r.db_list()'` lists the databases.\n"""
         "`rewinddb query --db DB 'r.table_list()'` lists the tables of one."
     ),
@@ -18,22 +20,14 @@ _TASKS: Final = {
     "console ui web": "`rewinddb serve` prints the URL of the console.",
 }
 _COMMAND_SYNONYMS: Final = {
-    "blame who versions": "history",
-    "audit activity recent": "writes",
+    "blame": "history",
     "revert": "undo",
-    "recover rewind pitr": "restore",
+    "rewind pitr": "restore",
     "undelete": "undrop",
-    "compare": "diff",
-    "start server run init": "serve",
-    "sql exec eval get select": "query",
-    "connect cli": "shell",
-    "stats top slow": "queries",
-    "info health ping": "status",
-    "snapshot": "backup",
-    "load": "import",
-    "watch tail": "changes",
-    "migrate": "replicate",
-    "fork clone checkout": "branch create",
+    "start": "serve",
+    "sql": "query",
+    "health": "status",
+    "fork": "branch create",
     "branches": "branch list",
     "vaults": "vault list",
     "retention": "vault update",
@@ -42,19 +36,20 @@ _SUBCOMMAND_SYNONYMS: Final = (
     ("create", "add", "new"),
     ("drop", "remove", "delete", "rm", "destroy"),
     ("list", "status", "show", "ls", "info"),
-    ("update", "set", "edit", "change", "config", "retention"),
+    ("update", "set", "edit", "change", "retention"),
 )
 _OPTION_SYNONYMS: Final = (
-    ("--since", "--from", "--after", "--last", "--start"),
+    ("--since", "--from", "--after", "--start"),
     ("--until", "--to", "--before", "--end"),
     ("--at", "--to", "--time", "--as-of"),
     ("--file", "--directory", "--output", "--out", "-o"),
-    ("--key", "--id", "--row"),
+    ("--key", "--row"),
     ("--by", "--who", "--author"),
-    ("--limit", "-n", "--count", "--top"),
+    ("--limit", "-n"),
     ("--dry-run", "--preview"),
     ("--window-days", "--keep", "--retention", "--keep-days", "--days"),
 )
+_AMBIGUOUS_OPTIONS: Final = {"restore": ("--from", "--after", "--start"), "diff": ("--at", "--time", "--as-of")}
 _IN_BRANCH: Final = "A branch has its own port, which `rewinddb branch list` shows. Give it with -c HOST:PORT."
 _PAST_EXPORT: Final = """`rewinddb query --at 1d --format ndjson 'r.db("DB").table("TABLE")'` exports a past state."""
 _OPTION_TASKS: Final = {
@@ -69,18 +64,21 @@ EXAMPLES: Final = {
     "diff": ("diff DB.TABLE --from 2h",),
     "undo": ("undo QUERY --dry-run", "undo --by USER --since 10m --table DB.TABLE --dry-run"),
     "undrop": ("undrop DB.TABLE",),
-    "restore": ("restore --to 10m -i DB.TABLE --table-suffix _old", "restore ARCHIVE"),
+    "restore": ("restore --to 10m --table DB.TABLE --as NAME", "restore ARCHIVE"),
     "query": ("""query --db DB 'r.table("TABLE").limit(10)'""",),
     "queries": ("queries --sort mean",),
-    "dump": ("dump -e DB -f FILE",),
-    "export": ("export -e DB.TABLE --format csv --fields id,name",),
+    "dump": ("dump --table DB.TABLE -f FILE",),
+    "export": ("export --table DB.TABLE --format csv --fields id,name",),
     "import": ("import -f FILE --table DB.TABLE",),
+    "backups": ("backups --vault NAME",),
     "branch": ("branch create NAME", "branch list"),
     "branch create": ("branch create NAME --at 2h",),
     "vault add": ("vault add NAME URL",),
     "vault update": ("vault update NAME --window-days 14",),
 }
-_OTHER_MEANINGS: Final = {
+_NOTES: Final = {
+    "undo": "`rewinddb writes` lists the queries with their IDs, newest first.",
+    "backup": "`rewinddb backup` takes a backup, and `rewinddb backups` lists them.",
     "log": "`rewinddb writes DB.TABLE` lists who wrote to a table.",
     "rollback": "This command reverses a cutover. For data, use `rewinddb undo QUERY` or `rewinddb restore --to 10m`.",
 }
@@ -99,22 +97,42 @@ def command_hint(group: str, words: Sequence[str], known: Collection[str]) -> st
         command = _lookup(name, _COMMAND_SYNONYMS)
     if command:
         return f"Did you mean `rewinddb {command}`?{usage_examples(command)}"
-    return "" if group else _lookup(name, _TASKS)
+    return ("" if group else _lookup(name, _TASKS)) or _spelling_hint(name, known)
 
 
 def option_hint(command: str, option: str, known: Collection[str]) -> str:
     """Says what does the job of an unknown option, or returns ""."""
     if option == "--branch" and "--connect" in known and not command.startswith("branch"):
         return _IN_BRANCH
-    synonym = _synonym(option, _OPTION_SYNONYMS, known)
-    return f"Did you mean `{synonym}`?" if synonym else _OPTION_TASKS.get((command, option), "")
+    if option in _AMBIGUOUS_OPTIONS.get(command, ()):
+        return ""
+    if synonym := _synonym(option, _OPTION_SYNONYMS, known):
+        return f"Did you mean `{synonym}`?"
+    return _OPTION_TASKS.get((command, option)) or _spelling_hint(option, known)
 
 
 def usage_examples(command: str) -> str:
     """Returns the lines that follow a usage error, each after a line break."""
-    if command in _OTHER_MEANINGS:
-        return f"\n{_OTHER_MEANINGS[command]}"
-    return "".join(f"\nExample: rewinddb {example}" for example in EXAMPLES.get(command, ()))
+    examples = "".join(f"\nExample: rewinddb {example}" for example in EXAMPLES.get(command, ()))
+    return f"{examples}\n{_NOTES[command]}" if command in _NOTES else examples
+
+
+def _spelling_hint(word: str, known: Collection[str]) -> str:
+    near = [name for name in known if _is_typo(word.lower(), name)]
+    return f"Did you mean `{near[0]}`?" if len(near) == 1 else ""
+
+
+def _is_typo(word: str, name: str) -> bool:
+    """Whether at most one letter is added, missing, wrong or swapped with the next.
+
+    The first letter must be right. In a short name, a wrong letter makes another word, as with --at and --as.
+    """
+    same = next((at for at, letter in enumerate(word) if letter != name[at : at + 1]), len(word))
+    if not word[:same].strip("-") or (word.startswith("-") and not word.startswith("--")):
+        return False
+    typed, right = word[same:], name[same:]
+    has_wrong_letter = typed[1:] == right[1:] and len(name.strip("-")) > _SHORT_NAME_LETTERS
+    return has_wrong_letter or right in (typed, typed[1:], typed[1:2] + typed[:1] + typed[2:]) or right[1:] == typed
 
 
 def _lookup(word: str, by_words: dict[str, str]) -> str:

@@ -19,7 +19,7 @@ from msgspec import to_builtins
 from rewinddb.backup.vaults.format.locations import directory_url, local_directory
 from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
 from rewinddb.cli.backup import DEPTHS
-from rewinddb.cli.click_classes import PathArgument, SectionedGroup
+from rewinddb.cli.click_classes import EXISTING_TABLE, PathArgument, SectionedGroup
 from rewinddb.cli.options import (
     client_options,
     export_option,
@@ -369,7 +369,7 @@ def schedule() -> None:
 @click.option(
     "--action", type=click.Choice(ACTIONS), default="backup", help="Task to run; `look` rescans the vault. [backup]"
 )
-@export_option
+@export_option(kind=EXISTING_TABLE)
 @click.option("--vault", "vaults", multiple=True, metavar="NAME", help="Only this vault; may be repeated. [all]")
 @click.option("--full", is_flag=True, default=None, help="For backup: always take a full backup.")
 @click.option("--depth", type=click.Choice(DEPTHS), help="For verify: as in `rewinddb verify`. [files]")

@@ -13,7 +13,7 @@ from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
 )
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, same_server
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, same_server, table_argument
 from rewinddb.cli.output import (
     EXIT_CODES,
     Output,
@@ -22,6 +22,7 @@ from rewinddb.cli.output import (
     string_key_hint,
     terminal_width,
 )
+from rewinddb.cli.table_hints import EPOCH
 from rewinddb.cli.wrapping import INDENT, fits_width, wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
@@ -32,13 +33,12 @@ from rewinddb.model.table_definition import SCHEMA
 
 DEFAULT_LIMIT: Final = 40
 DEFAULT_SINCE: Final = "-1h"
-EPOCH: Final = "1970-01-01T00:00:00Z"
 SCHEMA_OBJECTS: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)  # the most important first
 FOLDING_OPTIONS: Final = ("fold", "count_jobs")  # in the order of the releases that added them
 
 
 @click.command("writes", cls=SectionedCommand, epilog=EXIT_CODES)
-@click.argument("names", nargs=-1, metavar="[DB[.TABLE]]...")
+@table_argument("names", "[DB[.TABLE]]...", nargs=-1)
 @click.option(
     "--since",
     type=TARGET,

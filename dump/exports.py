@@ -130,7 +130,7 @@ def _readable_tables(session: DriverSession, selection: Selection) -> Iterator[S
         try:
             session.run(f"read {name}", table.is_empty())
         except PermissionDenied as error:
-            error.hint = "An export needs `read` and `history` on each table. Select tables with -e DB.TABLE."
+            error.hint = "An export needs `read` and `history` on each table. Select tables with --table DB.TABLE."
             raise
         info = session.run(f"table info: {name}", table.info())
         indexes = session.run(f"table index data {name}", table.index_status(), binary_format="raw")

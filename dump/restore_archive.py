@@ -17,7 +17,7 @@ import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO, cast
 
@@ -105,7 +105,7 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
             created = CreatedObjects()
             with (
                 closing(KeyExchange(session, options)) as exchange,
-                _standard_input(options, is_reread=bool(exchange.tables)) as piped,
+                _standard_input(options, is_reread=bool(exchange.tables or options.renames.pending)) as piped,
                 drop_on_failure(options.target, created, options.keep_partial, warn),
             ):
                 run = _ArchiveRestore(options, session, version, bar, created, exchange, piped, notify, warn)
@@ -203,6 +203,10 @@ class _ArchiveRestore:
     def read(self) -> None:
         """Reads all members of the archive, passing rows to the writers as they arrive."""
         try:
+            if self._options.renames.pending is not None:
+                self._options = replace(self._options, renames=self._options.renames.resolve(self._table_names()))
+                for old, new in self._options.renames.as_texts().items():
+                    self._notify(f"Restoring {old} as {new}.")
             if self._exchange.tables:
                 self._exchange.plan(self._read_rows_for)
             if self._options.file is not None and not self._begins_with_contents():
@@ -285,6 +289,17 @@ class _ArchiveRestore:
                 "Error: Archive file had no files" + (f" of tables, but {other!r}." if other else "."),
                 "If it holds another archive, unpack it and restore that one." if other else "",
             )
+
+    def _table_names(self) -> set[TableName]:
+        """Lists the archive's tables, in a pass that ends early if it has a table of contents."""
+        names = set()
+        for path, member in self._members(bar=False):
+            if path.kind == "contents":
+                listed = parse_contents(member.read_all(MAX_MANIFEST_BYTES)).rows
+                return {TableName(*name.split(".", 1)) for name in listed if "." in name}
+            if path.table is not None:
+                names.add(path.table)
+        return names
 
     def _begins_with_contents(self) -> bool:
         first = next(self._members(bar=False), None)  # None if the selection matches none of its tables

@@ -38,7 +38,7 @@ from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selectio
 from rewinddb.model.table_definition import dumped_fields
 
 _QUEUED_BATCHES = 16
-_ACCOUNTS_HINT = "Run the dump as admin, or select databases with -e to leave out users."
+_ACCOUNTS_HINT = "Run the dump as admin, or select databases with --table to leave out users."
 
 
 @dataclass

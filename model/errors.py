@@ -125,10 +125,12 @@ class RewindError(Exception):
 
     `is_of_source` means that the vault, archive or log being read is at fault, so another copy may work.
     `object_name` is the object of a vault whose reading failed, if any.
+    `unknown_name` is the table or database that a command was given and that the server does not know, if any.
     """
 
     is_of_source = False
     object_name = ""
+    unknown_name = ""
 
     def __init__(self, message: str, hint: str = "") -> None:
         self.message = shorten(message, MAX_MESSAGE)

@@ -1,4 +1,4 @@
-"""Parses the options that select and rename tables: `-e`, `-i`, `-r` and `--as`.
+"""Parses the options that select and rename tables: `--table` and `--as`.
 
 Names are validated here, so that no other code has to handle dots, slashes or system tables.
 """
@@ -71,20 +71,32 @@ class Selection:
 
 @dataclass(frozen=True)
 class Renames:
-    """The renames of `--as FROM=TO`, for databases and for tables. A table may move to another database."""
+    """The renames of `--as FROM=TO`, for databases and for tables. A table may move to another database.
+
+    Attributes:
+        pending: the NAME of `--as NAME`, until `resolve` has found what it renames.
+    """
 
     databases: dict[str, str]
     tables: dict[TableName, TableName]
+    pending: TableName | None = None
 
     @classmethod
-    def parse(cls, texts: Iterable[str]) -> Renames:
-        """Parses `old=new` and `db.old=db.new`. Raises BadSetting if malformed or if a name is renamed twice."""
+    def parse(cls, texts: Iterable[str], selection: Selection | None = None) -> Renames:
+        """Parses `old=new` and `db.old=db.new`, or one new name for the only table or database of `selection`.
+
+        Raises BadSetting if a text is malformed, or if a name is renamed twice.
+        """
+        texts = list(texts)
+        if len(texts) == 1 and "=" not in texts[0]:
+            new, selected = parse_name(texts[0]), set(selection.names if selection else ())
+            return cls._of_only(selected, new) if selected else cls({}, {}, new)
         databases: dict[str, str] = {}
         tables: dict[TableName, TableName] = {}
         for text in texts:
             old_text, equals, new_text = text.partition("=")
             if not equals:
-                raise BadSetting(f"--as takes FROM=TO, not {text}")
+                raise BadSetting(f"A repeated --as takes FROM=TO, not {text}")
             old, new = parse_name(old_text), parse_name(new_text)
             if (old.table is None) != (new.table is None):
                 raise BadSetting(f"--as takes a database for a database or a table for a table, not {text}")
@@ -95,6 +107,29 @@ class Renames:
             else:
                 tables[old] = new
         return cls(databases, tables)
+
+    @classmethod
+    def _of_only(cls, candidates: Collection[TableName], new: TableName) -> Renames:
+        """A table stays in its database unless `new` names another."""
+        if len(candidates) != 1:
+            raise BadSetting(
+                f"--as {new} does not say which table or database gets that name.",
+                "Select one with --table, or write --as FROM=TO.",
+            )
+        [old] = candidates
+        is_bare = old.table is not None and new.table is None
+        return cls.parse([f"{old}={TableName(old.database, new.database) if is_bare else new}"])
+
+    def resolve(self, restored: Collection[TableName]) -> Renames:
+        """Applies `pending` to the only table of `restored`, or else to its only database. Raises BadSetting."""
+        if self.pending is None:
+            return self
+        if len(restored) == 1 or self.pending.table is not None:
+            return self._of_only(restored, self.pending)
+        return self._of_only({TableName(name.database) for name in restored}, self.pending)
+
+    def as_texts(self) -> dict[str, str]:
+        return self.databases | {str(old): str(new) for old, new in self.tables.items()}
 
     def database(self, name: str) -> str:
         return self.databases.get(name, name)

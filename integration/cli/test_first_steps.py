@@ -118,6 +118,9 @@ def test_errors_name_the_database_of_a_table(shop, conn, tmp_path):
     for words in (
         ["history", "carts", 1],
         ["writes", "carts"],
+        ["undo", "--table", "carts", "--by", "admin", "--since", shop.then],
+        ["erase", "--table", "carts", 1],
+        ["restore", "--to", "latest", "--table", "carts", "--as", "copy"],
         ["diff", "test.carts", "--from", shop.then],
         ["export", "-e", "carts", "-d", tmp_path / "out"],
         ["query", 'r.table("carts")'],
@@ -127,6 +130,59 @@ def test_errors_name_the_database_of_a_table(shop, conn, tmp_path):
     assert "\\use shop_" in listed.stderr and shop.name in listed.stdout
     SYSTEM.table("users").get(shop.name).update({"password": "secret"}).run(conn)
     assert f"--by {shop.name}" in shop.reader("writes", expect=1).stderr
+
+
+def test_errors_name_a_dropped_table(shop, conn):
+    shop.db.table_create("coupons").run(conn)
+    shop.db.table_drop("coupons").run(conn)
+    for words in (
+        ["undrop", "coupons"],
+        ["undrop", "coupons", "--list"],
+        ["history", "test.coupons", 1],
+        ["query", 'r.table("coupons").count()'],
+    ):
+        assert f"Did you mean `{shop.name}.coupons`?" in shop.admin(*words, expect=(1, 2)).stderr
+    assert json.loads(shop.admin("undrop", "coupons", "--json", expect=1).stdout)["unknown_name"] == "coupons"
+    query = shop.admin("query", "--db", shop.name, 'r.table("coupons")', expect=1)
+    assert f"`rewinddb undrop {shop.name}.coupons " in query.stderr
+    shop.db.table_create("never_dropped").run(conn)
+    assert "Did you mean" not in shop.admin("undrop", "never_dropped", expect=1).stderr
+
+
+def test_name_alone_renames_what_is_restored(shop, conn, tmp_path):
+    items, archive = f"{shop.name}.items", tmp_path / "items.tar.gz"
+    shop.admin("restore", "--to", "latest", "--table", items, "--as", "restored")
+    shop.admin("dump", "--table", items, "-f", archive)
+    shop.admin("restore", archive, "--table", items, "--as", "loaded")
+    assert "--table" in shop.admin("restore", "--to", "latest", "--as", "ambiguous", expect=2).stderr
+    assert f"as {shop.name}.dropped" in shop.admin("restore", archive, "--as", "dropped").stderr
+    shop.db.table_drop("dropped").run(conn)
+    shop.admin("undrop", "--table", f"{shop.name}.dropped", "--as", "undropped")
+    rows = shop.db.table("items").order_by("id").run(conn)
+    for name in ("restored", "loaded", "undropped"):
+        assert shop.db.table(name).order_by("id").run(conn) == rows != []
+    shop.admin("export", "--table", shop.name, "-d", tmp_path / "out")
+    assert " to 1 table " in shop.admin("import", "-d", tmp_path / "out", "--table", items, "--force").stdout
+
+
+@pytest.mark.parametrize(
+    "javascript",
+    [
+        "r.table('items').insert({id: 9})",
+        "r.table('items').insert({'id': 9}, {'conflict': 'update'})",
+        "r.table('items').changes({'includeInitial': true})",
+        "r.table('items').filter({type: 'a'})",
+        "r.table('items').filter(function (row) { return row('n').gt(1) })",
+        "r.table('items')('id')",
+        "r.table('items')\n  .count()",
+        "await r.table('items').count().run(conn);",
+        "const n = r.table('items').count() // all",
+    ],
+)
+def test_javascript_is_answered_with_python(shop, javascript):
+    for words in (["query", "-"], ["shell"]):
+        failed = shop.admin(*words, "--db", shop.name, stdin=javascript, expect=(1, 2))
+        assert "the Python driver's syntax" in failed.stderr
 
 
 def test_queries_and_status_fit_a_terminal(shop, conn, monkeypatch):

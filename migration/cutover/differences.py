@@ -31,7 +31,7 @@ class Direction(NamedTuple):
 CUTOVER: Final = Direction(
     "at the source",
     "here",
-    "Wait until `rewinddb replicate --status` shows it in sync; `rewinddb replicate URL` without -e selects all.",
+    "Wait until `rewinddb replicate --status` shows it in sync; `rewinddb replicate URL` without --table selects all.",
     "`rewinddb replicate --compare` finds and repairs the rows that differ.",
 )
 ROLLBACK: Final = Direction(

@@ -26,7 +26,7 @@ from rewinddb.migration.directories.source import Source, open_source
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.pseudo_binary import make_binary
-from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.selection import SYSTEM_DATABASE, Renames, TableName
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.proxy.auth import Credential
 from rewinddb.server.system_tables.table import system_table_uuid
@@ -45,6 +45,7 @@ class Inspection:
     tables: list[InspectedTable]
     findings: list[Finding]
     notices: list[str]
+    renames: Renames
 
 
 @contextmanager
@@ -52,14 +53,16 @@ def inspect_directories(paths: Sequence[Path], options: RestoreOptions) -> Itera
     """Reads the selected tables, and keeps RethinkDB out until the block ends. Raises RewindError."""
     with open_source(paths, options.selection) as source:
         names = options.selection.choose(list(source.table_names.values()), _database_names(source))
-        options.renames.check_all_match([*names, *map(TableName, _empty_databases(source, options))])
-        options.renames.check_distinct(names)
+        restored = [*names, *map(TableName, _empty_databases(source, options))]
+        renames = options.renames.resolve(restored)
+        renames.check_all_match(restored)
+        renames.check_distinct(names)
         with ProgressBar("check", None, options.show_progress) as bar:
             tables = [inspect_table(table, bar.add) for table in source.tables if table.is_readable]
         findings = [*source.findings, *(finding for table in tables for finding in table.findings)]
         findings.sort(key=lambda finding: finding.table or "")
         notices = [*source.notices, *(notice for table in tables for notice in table.notices)]
-        yield Inspection(source, tables, findings, notices)
+        yield Inspection(source, tables, findings, notices, renames)
 
 
 def restore_directories(

@@ -54,7 +54,7 @@ def test_renames() -> None:
 
 
 @pytest.mark.parametrize(
-    "texts", [["a"], ["a=b.c"], ["a.b=c"], ["a=b", "a=c"], ["a.x=b.x", "a.x=b.z"], ["a=rethinkdb"], ["=b"]]
+    "texts", [["a", "b=c"], ["a=b.c"], ["a.b=c"], ["a=b", "a=c"], ["a.x=b.x", "a.x=b.z"], ["a=rethinkdb"], ["=b"]]
 )
 def test_invalid_renames(texts: list[str]) -> None:
     with pytest.raises(BadSetting):
@@ -62,8 +62,37 @@ def test_invalid_renames(texts: list[str]) -> None:
 
 
 def test_rename_without_equals_sign_shows_the_syntax() -> None:
-    with pytest.raises(BadSetting, match="--as takes FROM=TO, not a:b"):
-        Renames.parse(["a:b"])
+    with pytest.raises(BadSetting, match="--as takes FROM=TO, not b"):
+        Renames.parse(["a=c", "b"])
+
+
+@pytest.mark.parametrize(
+    ("new", "selected", "restored", "expected"),
+    [
+        ("z", ["a.x"], [], "a.x=a.z"),
+        ("b.z", ["a.x"], [], "a.x=b.z"),
+        ("b", ["a"], [], "a=b"),
+        ("b", [], ["a.x", "a.y"], "a=b"),
+        ("b.z", [], ["a.x"], "a.x=b.z"),
+        ("z", [], ["a.x"], "a.x=a.z"),
+        ("b", [], ["a.x", "c.x"], None),
+        ("b.z", [], ["a.x", "a.y"], None),
+        ("b", [], [], None),
+        ("b", ["a.x", "a.y"], [], None),
+        ("b.z", ["a"], [], None),
+    ],
+)
+def test_name_alone_renames_the_only_table_or_database(
+    new: str, selected: list[str], restored: list[str], expected: str | None
+) -> None:
+    def resolve() -> Renames:
+        return Renames.parse([new], Selection.parse(selected)).resolve(Selection.parse(restored).names)
+
+    if expected is None:
+        with pytest.raises(BadSetting):
+            resolve()
+    else:
+        assert resolve() == Renames.parse([expected])
 
 
 def test_two_tables_cannot_get_one_name() -> None:

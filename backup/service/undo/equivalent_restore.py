@@ -28,5 +28,5 @@ def cheaper_undo_advice(restore: EquivalentRestore | None) -> str:
     advice = "An undo of a shorter period, with `since` and `until`, needs less."
     if restore is None:
         return advice
-    command = f"rewinddb restore --to {restore.to} -i {restore.table} --replace"
+    command = f"rewinddb restore --to {restore.to} --table {restore.table} --replace"
     return f"{advice} `{command}` gives the same rows without sorting them, as nobody has written to the table since."

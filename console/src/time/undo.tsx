@@ -47,7 +47,7 @@ function omissionsOf(job: UndoJob): string[] {
     ...(restore
       ? [
           `Nobody has written to ${restore.table} since, so a restore gives the same rows much faster: ` +
-            `rewinddb restore --to ${restore.to} -i ${restore.table} --replace`,
+            `rewinddb restore --to ${restore.to} --table ${restore.table} --replace`,
         ]
       : []),
     ...job.warnings,
