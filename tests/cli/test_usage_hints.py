@@ -58,7 +58,7 @@ def test_uncertain_option_gets_no_suggestion(guess):
 
 def parsed(line):
     command, words = main, shlex.split(line)
-    while isinstance(command, click.Group):
+    while isinstance(command, click.Group) and not words[0].startswith("-"):
         command = command.get_command(None, words.pop(0))
     return command.make_context(line, words)
 
