@@ -52,8 +52,8 @@ from rewinddb.server.data.attempt import AtomicLimits
 from rewinddb.server.data.commit import refuse_row_effects
 from rewinddb.server.data.constraint_audit import ConstraintAudit
 from rewinddb.server.data.deleted_log import DeletedLogMonitor
+from rewinddb.server.data.disk_monitor import DiskSpaceMonitor
 from rewinddb.server.data.disk_reads import PrefetchingMachine
-from rewinddb.server.data.disk_space import DiskSpaceMonitor
 from rewinddb.server.data.dropped_space import DroppedSpaceCollector
 from rewinddb.server.data.expiry import paused_issues
 from rewinddb.server.data.index_building import IndexBuildScheduler
@@ -75,7 +75,7 @@ from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.monitoring.health_issues import stall_issues
 from rewinddb.server.monitoring.issues import IssueRegistry
-from rewinddb.server.monitoring.service import add_monitoring, disk_issues
+from rewinddb.server.monitoring.service import add_monitoring
 from rewinddb.server.readers.delayed_responses import WatchedTables
 from rewinddb.server.readers.driver_service import DriverService
 from rewinddb.server.readers.facade import NoReaders, Readers
@@ -182,6 +182,7 @@ class Assembly:
             reactor=self.reactor,
             timers=self.timers,
             snapshot_checks=self._condition,
+            disk=self.storage.disk_space,
             storage_status=(lambda: None) if self.inherited.is_branch else self._condition.status,
             on_switch=self._state_replaced,
             now_ms=self.log_time.now_ms,
@@ -193,7 +194,8 @@ class Assembly:
             machine,
             history=self.storage.checkpoints,
             on_fatal=self._on_fatal,
-            disk=self.inherited.disk,
+            disk=self.storage.disk_space,
+            allowance=self.inherited.disk,
             disk_name=self.inherited.disk_name,
             required_bytes=self.cluster_service.snapshots.required_bytes,
             soon=self._loop.call_soon,
@@ -404,6 +406,7 @@ class Assembly:
             self.machine,
             monotonic_seconds,
             compacting,
+            self.storage.disk_space,
             is_short=lambda: self.space.is_short,
             is_cluster_short=context.cluster.is_blocked_by_full_disks,
             free_bytes=lambda: self.space.free_bytes,
@@ -438,7 +441,7 @@ class Assembly:
     def _local_issues(self) -> Iterator[Issue]:
         """Yields the issues that concern only this server."""
         yield from self.log_time.issues()
-        yield from [*self.space.issues()] or disk_issues(self.context.cluster)
+        yield from self.space.issues()
         yield from stall_issues(self.context.cluster)
         yield from self.features.integrity.issues()
         yield from certificate_issues()

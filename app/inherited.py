@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.erasure import Erasure
-from rewinddb.server.data.disk_space import DISK_NAME, disk_usage
+from rewinddb.server.data.disk_monitor import DISK_NAME
+from rewinddb.server.data.disk_space import Space, measure
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -18,7 +19,7 @@ class Inherited:
 
     Attributes:
         sockets: listening sockets of the driver port; see `proxy.sockets.open_sockets`.
-        disk: like `disk_usage`, limited to the space that the server may use.
+        disk: like `measure`, limited to the space that the server may use.
         disk_name: the name of that space in error messages.
         is_branch: whether there is a parent server.
         erasures: those of the parent, which the server applies before it serves.
@@ -26,7 +27,7 @@ class Inherited:
 
     erasures: Sequence[Erasure]
     sockets: Sequence[socket.socket] = ()
-    disk: Callable[[Path], tuple[int, int]] = disk_usage
+    disk: Callable[[Path], Space] = measure
     disk_name: str = DISK_NAME
     is_branch: bool = False
 

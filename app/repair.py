@@ -45,7 +45,7 @@ from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.cluster.discovery_state import read_discovery_state
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
-from rewinddb.server.data.disk_space import spare_bytes
+from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.host.data_directory import REPAIRING, DataDirectory
 from rewinddb.server.host.leftovers import DAMAGED_DIR, delete_leftovers
 from rewinddb.server.integrity.check import Check, CheckStorage, Damage
@@ -375,7 +375,7 @@ class _Repair:
             return plan_from_history(history.with_local_log(log), target)
 
         def build(planned: RestorePlan) -> RebuildResult:
-            if (missing := planned.stored_bytes - shutil.disk_usage(self._directory.path).free) > 0:
+            if (missing := planned.stored_bytes - measure(self._directory.path).free_bytes) > 0:
                 raise DiskFull(f"It takes at least {format_size(missing)} more.")
             return rebuild_with_indexes(planned.source, rows, self._progress)[0]
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Final
@@ -15,9 +16,10 @@ from typing import Final
 import msgspec
 
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
+from rewinddb.backup.service.checkpoints.window_start import record_shortage
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.reql.compilation.index_functions import index_function
-from rewinddb.server.data.disk_space import compaction_room_bytes, disk_usage, memtable_bytes, reserved_bytes
+from rewinddb.server.data.disk_space import compaction_room_bytes, measure
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.leftovers import delete_leftovers
 from rewinddb.server.integrity.records import DamageRecord
@@ -33,12 +35,11 @@ from rewinddb.wal.segment import is_spare
 log = logging.getLogger("rewinddb.server")
 
 APPLY_TIME_SLICE_S: Final = 0.002  # time slice for applying packed rows before yielding to queries
-RESERVE_MULTIPLE: Final = 2  # target free space, as a multiple of the reserve
 
 
 def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:
     """Returns the storage engine's settings for a data directory."""
-    memtable, room = memtable_bytes(directory.path), partial(compaction_room_bytes, directory.path)
+    memtable, room = measure(directory.path).memtable_bytes, partial(compaction_room_bytes, directory.path)
     return RocksSettings(cache_bytes, memtable, compression=compression, is_main=True, room_bytes=room)
 
 
@@ -76,12 +77,12 @@ def free_disk_space(directory: DataDirectory) -> None:
     segments that are durably applied, oldest first and no more than startup needs. A vault that lacks them needs a new
     base backup, and a member gets a snapshot. Damaged rows keep checkpoints and log, since their repair may need both.
     """
-    free, disk_bytes = disk_usage(directory.path)
-    if free >= reserved_bytes(disk_bytes):
+    levels = measure(directory.path).levels
+    if measure(directory.path).free_bytes >= levels.reserve:
         return
     for path in delete_leftovers(directory.path):
         log.warning("the disk was full: deleted %s", path)
-    if disk_usage(directory.path)[0] >= reserved_bytes(disk_bytes):
+    if measure(directory.path).free_bytes >= levels.reserve:
         return
     files = OsFiles()
     for name in files.names(directory.log):
@@ -92,15 +93,21 @@ def free_disk_space(directory: DataDirectory) -> None:
     if (directory.path / CHECKPOINTS).exists():
         shutil.rmtree(directory.path / CHECKPOINTS)
         log.error("the disk was full: deleted this server's checkpoints so that it can start")
-    target_bytes = reserved_bytes(disk_bytes) * RESERVE_MULTIPLE
-    if disk_usage(directory.path)[0] >= target_bytes or not (directory.rows / "CURRENT").exists():
+        with suppress(OSError):  # the disk may still be full
+            record_shortage(directory.path / CHECKPOINTS)
+    target_bytes = 2 * levels.reserve
+    if measure(directory.path).free_bytes >= target_bytes or not (directory.rows / "CURRENT").exists():
         return
     reader = RocksReader(directory.rows)
     durable = reader.applied_index
     reader.close()
     segments = list_segments(files, directory.log)
     removed = 0
-    while disk_usage(directory.path)[0] < target_bytes and len(segments) > 1 and segments[1].first_index <= durable + 1:
+    while (
+        measure(directory.path).free_bytes < target_bytes
+        and len(segments) > 1
+        and segments[1].first_index <= durable + 1
+    ):
         files.remove(segments.pop(0).path)
         files.sync_directory(directory.log)
         removed += 1

@@ -12,11 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from rewinddb.server.data.disk_space import disk_usage
+from rewinddb.server.data.disk_space import Space, measure
 
 DEFAULT_LIMIT_DIVISOR: Final = 4  # by default, branches may use 1/4 of the disk
-SERVER_RESERVE_BYTES: Final = 1 << 30  # kept free, so that a full disk stops branches before the server
-SERVER_RESERVE_DIVISOR: Final = 8  # but at most 1/8 of the disk
 LARGE_BYTES: Final = 64 << 20  # a smaller branch is never reported as a full copy
 BLOCK_BYTES: Final = 512  # unit of `st_blocks`
 LARGE_DIVISOR: Final = 2  # a branch counts as a full copy if 1/2 of its bytes are unshared
@@ -70,14 +68,14 @@ def _file_sizes(folder: Path) -> list[tuple[int, int]]:
 
 def disk_limit(folder: Path, requested: int | str) -> int:
     """Resolves the setting `branches.max_bytes` to a number of bytes. Raises OSError."""
-    return requested if isinstance(requested, int) else disk_usage(folder)[1] // DEFAULT_LIMIT_DIVISOR
+    return requested if isinstance(requested, int) else measure(folder).disk_bytes // DEFAULT_LIMIT_DIVISOR
 
 
-def disk_for_branch(space_left: Callable[[], int]) -> Callable[[Path], tuple[int, int]]:
-    """Returns a replacement for `disk_usage` that reports only the free space that a branch may use."""
+def disk_for_branch(space_left: Callable[[], int]) -> Callable[[Path], Space]:
+    """Returns a replacement for `measure` that reports only the free space that a branch may use."""
 
-    def disk(folder: Path) -> tuple[int, int]:
-        free, size = disk_usage(folder)
-        return max(0, min(free - min(SERVER_RESERVE_BYTES, size // SERVER_RESERVE_DIVISOR), space_left())), size
+    def disk(folder: Path) -> Space:
+        space = measure(folder)
+        return Space(max(0, min(space.branch_bytes, space_left())), space.disk_bytes)
 
     return disk

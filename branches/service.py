@@ -55,7 +55,6 @@ from rewinddb.model.suggestions import did_you_mean
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree, sync_path
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.disk_space import reserved_bytes
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.jobs.launcher import WorkerLauncher
@@ -317,8 +316,8 @@ class BranchService:
             )
         if len(self._all) + len(self._creating) >= maximum:
             raise RewindError(f"There are {maximum} branches; `branches.limit` allows no more.", "Drop one first.")
-        free, size = disk_for_branch(lambda: self.space_left)(self._data_dir)
-        if free < reserved_bytes(size):  # the new branch would refuse all writes
+        space = disk_for_branch(lambda: self.space_left)(self._data_dir)
+        if space.free_bytes < space.levels.reserve:  # the new branch would refuse all writes
             raise DiskFull(
                 f"Not enough disk space for a branch: branches use {format_size(self.used_bytes)} of their limit "
                 f"of {format_size(self.max_bytes)}, and part of the disk is reserved for the server.",

@@ -20,6 +20,7 @@ FIRST_LEVEL_FILES: Final = 4
 MAX_COMPACTED_FILES: Final = 25
 MAX_COMPACTED_SMALLEST_FILES: Final = 4
 FILES_IN_ROOM: Final = 64
+DELETION_WEIGHT: Final = 2  # RocksDB's
 GROWTH_FACTOR: Final = 4  # files grow again only by this much, since the free space swings with the log
 AMPLE_ROOM_BYTES: Final = 16 << 30  # more than any compaction takes
 ROOM_FACTOR: Final = 1.5  # writes also take space while a compaction runs
@@ -68,13 +69,23 @@ def next_compaction_bytes(files: Collection[StoredFile], base_level: int) -> int
 
     It merges all of level 0 into `base_level`. From any other level, it takes the file that overlaps the least for its
     size. It may add that file's neighbors, which `size_options` limits.
+
+    That size is raised for a file that consists mostly of deletions, since compacting it frees the rows below.
     """
     levels = _levels(files, base_level)
     sizes = [_level0_bytes(files, levels[0])]
+    row_bytes = sum(file.size_bytes for file in files) / max(1, sum(file.keys - file.tombstones for file in files))
     for upper, lower in pairwise(levels):
-        merges = [(lower.overlap_bytes(file.first_key, file.last_key), file.size_bytes) for file in upper.files]
-        sizes.append(sum(min(merges, key=lambda merge: merge[0] / merge[1], default=())))
+        merges = [(lower.overlap_bytes(file.first_key, file.last_key), file) for file in upper.files]
+        if merges:
+            overlap, file = min(merges, key=lambda merge: merge[0] / _compensated_bytes(merge[1], row_bytes))
+            sizes.append(overlap + file.size_bytes)
     return max(sizes)
+
+
+def _compensated_bytes(file: StoredFile, row_bytes: float) -> float:
+    """RocksDB's `compensated_file_size`, given the average size of a stored row."""
+    return file.size_bytes + DELETION_WEIGHT * row_bytes * max(0, 2 * file.tombstones - file.keys)
 
 
 def freeing_bytes(files: Collection[StoredFile], base_level: int, dropped: Ranges) -> int:

@@ -3,7 +3,7 @@
 import os
 from types import SimpleNamespace
 
-from rewinddb.server.data.disk_space import margin_bytes
+from rewinddb.server.data.disk_space import Levels
 
 DISK_BYTES = 10**12
 
@@ -14,4 +14,4 @@ def leave_free_bytes(monkeypatch, size):
 
 def leave_spare_bytes(monkeypatch, size):
     """The server's margin is free too."""
-    leave_free_bytes(monkeypatch, size + margin_bytes(DISK_BYTES))
+    leave_free_bytes(monkeypatch, size + Levels.of(DISK_BYTES).margin)

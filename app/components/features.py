@@ -66,6 +66,7 @@ class Features:
         self._readers = readers
         self._views = views
         self._retention = retention
+        self._disk_usage = storage.disk_space.usage
         settings, checkpoints = context.settings, storage.checkpoints
 
         self.backups = create_backup_service(context, checkpoints=checkpoints, log_limit=log_limit)
@@ -99,9 +100,10 @@ class Features:
 
         self._kept_tables = KeptTables(
             context,
+            storage.disk_space,
             checkpoints,
             obstacles=[_purge_obstacle, _migration_obstacle],
-            needs_space=lambda: context.cluster.is_out_of_space() or cluster.snapshots.missing_bytes() > 0,
+            needs_snapshot=lambda: cluster.snapshots.missing_bytes() > 0,
         )
         self.integrity = IntegrityService(context, cluster, condition, self._integrity_ports(storage, on_fatal))
         self._expiry = RowExpiry(
@@ -156,11 +158,15 @@ class Features:
             self.time_travel.tick,
             self._inherited_log.tick,
             self._history_log.close_scans,
-            self.branches.tick,
+            self._tick_branches,
             self.erasures.tick,
             self.integrity.tick,
             self._expiry.tick,
         ]
+
+    def _tick_branches(self) -> None:
+        self.branches.tick()
+        self._disk_usage.branch_bytes = self.branches.used_bytes
 
     def stop(self) -> None:
         self.integrity.stop()

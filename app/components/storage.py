@@ -18,6 +18,7 @@ from rewinddb.model.effect import encode
 from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
 from rewinddb.server.cluster.service import open_log
 from rewinddb.server.data.disk_reads import DiskReads
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import CLOCK_FILE, LogTime
 from rewinddb.server.integrity.service import suspect_log
@@ -72,9 +73,11 @@ class Storage:
 
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
         self.log_time = LogTime(directory.path / CLOCK_FILE, store)
+        self.disk_space = Disk(directory.path)
         self.checkpoints = create_checkpoint_manager(
             settings.checkpoints,
             data=directory,
+            disk=self.disk_space,
             directory=kept,
             machine=self.machine,
             store=store,

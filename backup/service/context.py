@@ -10,9 +10,9 @@ from typing import Any
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.succession import Succession, succession_of
+from rewinddb.server.data.scratch_files import SCRATCH_DIR
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerLauncher
-from rewinddb.server.jobs.scratch import SCRATCH_DIR
 from rewinddb.server.jobs.sleeper import Sleeper
 
 

@@ -1,16 +1,19 @@
 """Decides which dropped tables keep their rows in storage (`model/kept_tables`), and releases them again.
 
-Only the leader decides, and all members follow its log. So one member that is short of space makes the whole cluster
-release its kept tables, and a drop frees the disk as soon as anybody needs that.
+Only the leader decides, and all members follow its log. So the whole cluster releases a table for which one member has
+no room (`kept_space`).
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
+import msgspec
+
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
+from rewinddb.backup.service.kept_space import KeptSpace, Release
 from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateTable, DropTable, ReviveTable, TableEffect
@@ -19,7 +22,10 @@ from rewinddb.model.formatting import format_size
 from rewinddb.model.kept_tables import KEEPING, KEEPING_KEY, KeepingRecord, release_effects
 from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.server.cluster.members import KEEPS_NO_HISTORY
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.destructive_queries import is_accident
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.host.background_task import document_update_task
 from rewinddb.storage.table_sizes import estimate_row_bytes
 
@@ -28,29 +34,54 @@ log = logging.getLogger("rewinddb.backup")
 MIN_ROWS: Final = 100_000  # a smaller table is copied in seconds, and older releases can still read the data
 MIN_BYTES: Final = 64_000_000
 MIN_SAMPLED_ROWS: Final = 20  # a test suite drops thousands of smaller tables, which are not worth measuring
-SUBJECT: Final = "kept_tables"  # of `SharedStatus`: the member's `_own_period_ms`
+SNAPSHOT_WAIT_MS: Final = 60_000  # between releases for a member that has no room for a snapshot
+PERIOD_SUBJECT: Final = "kept_tables"  # of `SharedStatus`, for release 0.9.0: the period for a new drop, or 0
+SUBJECT: Final = "keeping"
 
 Obstacle = Callable[[Catalog], str]
 """Returns why the cluster must keep no tables at present, or ""."""
 
 
+class Keeping(msgspec.Struct, frozen=True):
+    """What one member can keep.
+
+    Attributes:
+        period_ms: For how long. It is 0 for the `reason`, which follows the member's name.
+        is_short: It has no room for another table.
+        needs_snapshot: It has no room for a snapshot, and cannot know which tables that contains.
+    """
+
+    period_ms: int
+    reason: str = ""
+    is_short: bool = False
+    needs_snapshot: bool = False
+    releases: Sequence[Release] = ()
+
+
 class KeptTables:
-    """Call `tick` once per second. `needs_space` returns whether this member is waiting for disk space."""
+    """Call `tick` once per second. `needs_snapshot` returns whether this member has no room for a snapshot."""
 
     def __init__(
         self,
         server: ServerContext,
+        disk: Disk,
         checkpoints: CheckpointManager,
         obstacles: Sequence[Obstacle],
-        needs_space: Callable[[], bool],
+        needs_snapshot: Callable[[], bool],
     ) -> None:
         self._server = server
+        self._disk = disk
         self._checkpoints = checkpoints
         self._obstacles = obstacles
-        self._needs_space = needs_space
+        self._needs_snapshot = needs_snapshot
+        self._space = KeptSpace(server.machine, disk, checkpoints, lambda: server.cluster.is_out_of_space())
         self._releasing = document_update_task("the release of dropped tables")
+        self._released_ms = 0
         self._last_release: tuple[KeepingRecord, int] | None = None  # a log index after the last effect on them
-        server.shared_status.publish(SUBJECT, self._own_period_ms)
+        server.shared_status.publish(SUBJECT, self._own_keeping)
+        server.shared_status.publish(
+            PERIOD_SUBJECT, lambda: 0 if (own := self._own_keeping()).is_short else own.period_ms
+        )
         server.replica.keep_dropped_tables = self._keep_dropped
 
     # -- dropping
@@ -71,8 +102,9 @@ class KeptTables:
             return effects
         # The record has a table as the entry finds it, which is wrong if the entry first drops one of its indexes.
         altered = {one.table_id for one in TableEffect.among(effects) if not DropTable.includes(one)}
-        period_ms, reason = self._period_ms(catalog)
-        if not period_ms:
+        members = self._members()
+        short = (f"{name} is short of disk space" for name, keeping in members.items() if keeping.is_short)
+        if reason := self._obstacle(catalog, members) or next(short, ""):
             log.info("the rows of dropped tables are deleted at once, because %s", reason)
             return effects
         log_index, now_ms = server.replica.next_index(), server.log_time.retention_ms()
@@ -100,33 +132,44 @@ class KeptTables:
 
     # -- the conditions
 
-    def _own_period_ms(self) -> int:
-        """How long this member can keep a dropped table; 0 if it cannot keep any."""
-        return 0 if self._needs_space() else self._checkpoints.protection_ms
+    def _own_keeping(self) -> Keeping:
+        if not (period_ms := self._checkpoints.protection_ms):
+            return Keeping(0, KEEPS_NO_HISTORY)
+        if self._checkpoints.is_frozen:
+            return Keeping(0, "is damaged")
+        needs_snapshot = self._needs_snapshot()
+        is_short = needs_snapshot or self._disk.is_nearly_full or self._server.cluster.is_out_of_space()
+        return Keeping(period_ms, "", is_short, needs_snapshot, self._space.releases)
 
-    def _period_ms(self, catalog: Catalog) -> tuple[int, str]:
-        """Returns how long the cluster can keep a dropped table, or 0 and the reason why it cannot."""
-        for obstacle in self._obstacles:
-            if reason := obstacle(catalog):
-                return 0, reason
-        cluster = self._server.cluster
-        periods = {cluster.name: self._own_period_ms()}
+    def _members(self) -> dict[str, Keeping]:
+        """By name. A member that is down has the rows on its disk either way, so only its document can object."""
+        cluster, shared = self._server.cluster, self._server.shared_status
+        members = {cluster.name: self._own_keeping()}
         for member in cluster.members.values():
             if member.member_id == cluster.member_id:
                 continue
             if KEPT_TABLES not in member.features:
-                return 0, f"{member.name} has an older version"
-            # A member that is down has the rows on its disk either way. It can object when it returns.
-            if (period_ms := self._server.shared_status.of(member.member_id, SUBJECT)) is not None:
-                periods[member.name] = period_ms
-        name = min(periods, key=periods.__getitem__)
-        return periods[name], "" if periods[name] else f"{name} is short of space, is damaged or keeps no history"
+                members[member.name] = Keeping(0, "has an older version")
+            elif (keeping := shared.of(member.member_id, SUBJECT)) is not None:
+                members[member.name] = msgspec.convert(keeping, Keeping)
+            elif (period_ms := shared.of(member.member_id, PERIOD_SUBJECT)) is not None:
+                members[member.name] = Keeping(period_ms, "is short of space, is damaged or keeps no history")
+            elif KEEPS_NO_HISTORY in member.features:
+                members[member.name] = Keeping(0, KEEPS_NO_HISTORY)
+        return members
+
+    def _obstacle(self, catalog: Catalog, members: Mapping[str, Keeping]) -> str:
+        """Returns why the cluster can keep no table at all, or ""."""
+        reasons = [obstacle(catalog) for obstacle in self._obstacles]
+        reasons += [f"{name} {keeping.reason}" for name, keeping in members.items() if not keeping.period_ms]
+        return next(filter(None, reasons), "")
 
     # -- releasing
 
     def tick(self) -> None:
         documents = self._server.documents
         catalog = documents.catalog()
+        self._space.tick(self._server.cluster.name, self._server.log_time.retention_ms())
         if not documents.is_leader():
             self._last_release = None
         elif catalog.kept:
@@ -137,12 +180,19 @@ class KeptTables:
 
     def _due(self, catalog: Catalog) -> dict[int, str]:
         """Returns the tables to release now, with the reason."""
-        (period_ms, reason), now_ms = self._period_ms(catalog), self._server.log_time.retention_ms()
-        return {
-            table_id: reason or "the time for which they are kept has passed"
-            for table_id, kept in catalog.kept.items()
-            if not period_ms or now_ms - kept.time_ms >= period_ms
-        }
+        members, now_ms = self._members(), self._server.log_time.retention_ms()
+        if reason := self._obstacle(catalog, members):
+            return dict.fromkeys(catalog.kept, reason)
+        period_ms, due = min(keeping.period_ms for keeping in members.values()), {}
+        for name, keeping in members.items():
+            for table_id, log_index, reason in keeping.releases:
+                if table_id in catalog.kept and catalog.kept[table_id].log_index == log_index:
+                    due[table_id] = reason
+            if keeping.needs_snapshot and catalog.kept and now_ms - self._released_ms >= SNAPSHOT_WAIT_MS:
+                first = min(catalog.kept.values(), key=lambda kept: (is_accident(catalog, kept), kept.log_index))
+                due[first.table.table_id] = f"{name} has no room for a snapshot"
+        expired = (table_id for table_id, kept in catalog.kept.items() if now_ms - kept.time_ms >= period_ms)
+        return due | dict.fromkeys(expired, "the time for which they are kept has passed")
 
     async def _release(self) -> None:
         """Logs a release only once it is applied, because a damaged or deposed leader cannot commit it."""
@@ -154,6 +204,7 @@ class KeptTables:
             return release_effects(catalog, due)
 
         await self._server.documents.change(make_effects)
+        self._released_ms = self._server.log_time.retention_ms()
         for kept, reason in released:
             log.info(
                 "deleting the rows of the dropped table %s (%s): %s", kept.name, format_size(kept.row_bytes), reason

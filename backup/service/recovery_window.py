@@ -10,6 +10,7 @@ from typing import Any, Final
 
 import msgspec
 
+from rewinddb.backup.service.checkpoints.window_start import Reason
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, gaps_field
 from rewinddb.model.formatting import format_duration
@@ -76,12 +77,16 @@ def _describe_table_window(name: str, since_ms: int | None, now_ms: int) -> str:
     return f"On {name}, only those of the last {format_duration((now_ms - since_ms) / 1000)}."
 
 
-def recovery_window_issues(window: RecoveryWindow, now_ms: int, desired_ms: int) -> Iterator[Issue]:
-    """Yields issues where the recovery window does not reach back to `desired_ms`."""
-    advice = (
-        "Give checkpoints more of the disk (`checkpoints.disk_percent`), or add a vault and take a backup: "
-        "`rewinddb vault add`, `rewinddb backup`."
-    )
+def recovery_window_issues(
+    window: RecoveryWindow, now_ms: int, desired_ms: int, reason: Reason | None = None
+) -> Iterator[Issue]:
+    """Yields issues where the window does not reach back to `desired_ms`. `reason` is why local history is gone."""
+    backup = "a vault and take a backup: `rewinddb vault add`, `rewinddb backup`."
+    if reason is None or reason is Reason.SHARE:
+        advice = f"Give checkpoints more of the disk (`checkpoints.disk_percent`), or add {backup}"
+    else:
+        remedy = "Free some space, or add" if reason is Reason.SHORTAGE else "To be independent of it, add"
+        advice = f"The local history was deleted because {reason.value}. {remedy} {backup}"
     late_ms = desired_ms + TOLERANCE_MS
     if window.since_ms is None or window.since_ms > late_ms:
         info = {"since": _time(window.since_ms)}

@@ -257,7 +257,9 @@ class BackupService:
         vaults = [self._vault_summary(status) for status in self.archiver.statuses.values()]
         issues, window = [issue for source in self.issue_sources for issue in source()], self._local_recovery_window()
         if (desired_ms := self._checkpoints.desired_since_ms) is not None:
-            issues += recovery_window_issues(window, self.documents.now_ms(), desired_ms)
+            issues += recovery_window_issues(
+                window, self.documents.now_ms(), desired_ms, self._checkpoints.start_reason
+            )
         return BackupSummary(issues, self.inventory.age_s(), vaults, window)
 
     def recovery_window(self) -> RecoveryWindow | None:

@@ -14,7 +14,7 @@ from integration.kit.clusters import Cluster
 from integration.kit.vaults import add_vault, done, restored_server, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.backup.service import kept_tables
-from rewinddb.server.data.disk_space import reserved_bytes
+from rewinddb.server.data.disk_space import Levels
 
 pytestmark = [pytest.mark.not_deployed("it needs disks of its own"), pytest.mark.needs("mounts")]
 
@@ -156,7 +156,7 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
         with least_free_bytes(members) as least:
             orders = fill(conn, rng, way)
         left_share = 2 if size == 1 else 8  # a follower cannot refuse writes
-        assert least[0] > reserved_bytes(DISK_MIB << 20) // left_share, cluster.output()
+        assert least[0] > Levels.of(DISK_MIB << 20).reserve // left_share, cluster.output()
 
         assert r.table_drop("events").run(conn)["tables_dropped"] == 1
         for member in members:

@@ -39,7 +39,6 @@ from rewinddb.server.cluster.member_status import (
     encode_status,
 )
 from rewinddb.server.cluster.members import (
-    FEATURES,
     MEMBERS,
     FollowerProgress,
     LocalMember,
@@ -55,6 +54,7 @@ from rewinddb.server.cluster.members import (
 )
 from rewinddb.server.cluster.progress import WINDOW_S, ProgressMonitor
 from rewinddb.server.cluster.slow_leader import is_much_faster
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.loop_lag import LoopLag
@@ -103,7 +103,6 @@ class Cluster:
 
     Args:
         details: Returns what system tables show about this server.
-        free_bytes: Returns the free space on the WAL's disk. Below `low_bytes`, a leader steps down.
         indexes_waiting: Returns the number of secondary indexes that are still being built.
         storage_status: Returns the results of the storage checks, or None on a branch, which runs none.
         on_removed: Shuts the server down.
@@ -128,8 +127,7 @@ class Cluster:
         reactor: Any,
         timers: LoopTimers,
         details: Callable[[], dict[str, Any]],
-        free_bytes: Callable[[], int],
-        low_bytes: int,
+        disk: Disk,
         indexes_waiting: Callable[[], int],
         storage_status: Callable[[], StorageStatus | None],
         propose: Callable[[list[Effect]], Deferred[None]],
@@ -158,8 +156,7 @@ class Cluster:
         self.fibers = fibers
         self._reactor = reactor
         self._details = details
-        self._free_bytes = free_bytes
-        self._low_bytes = low_bytes
+        self._disk = disk
         self._indexes_waiting = indexes_waiting
         self._propose = propose
         self._on_removed = on_removed
@@ -320,14 +317,14 @@ class Cluster:
 
     def status(self) -> MemberStatus:
         """Returns this member's status."""
-        core, free = self._node.core, self._free_bytes()
+        core, is_nearly_full = self._node.core, self._disk.is_nearly_full
         return MemberStatus(
             self._node.applied_index,
             core.log.committed,
             core.last_index,
             round(self.stalls.longest_ms(), 1),
-            free,
-            free < self._low_bytes or self.is_out_of_space(),
+            self._disk.usage.free_bytes,
+            is_nearly_full or self.is_out_of_space(),
             self._indexes_waiting(),
             self._linked(),
             self._node.silent_ms,
@@ -342,6 +339,7 @@ class Cluster:
             round_trips=self.delays.round_trips(),
             unlinked_s=self._unlinked_ticks,
             recent_elections=self.elections.recent(),
+            disk=self._disk.usage,
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -665,7 +663,7 @@ class Cluster:
         reported: dict[str, Any] = {
             "address": self.me.address,
             "version": self.me.version,
-            "features": list(FEATURES),
+            "features": list(self.me.features),
             "about": about,
         }
         if own is None:
@@ -678,7 +676,7 @@ class Cluster:
                 self.me.name,
                 self.me.address,
                 version=self.me.version,
-                features=FEATURES,
+                features=self.me.features,
                 joined_ms=int(about.get("started", 0) * 1000),
                 about=about,
             )

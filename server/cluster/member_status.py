@@ -17,6 +17,7 @@ from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
 from rewinddb.server.cluster.link_delays import LinkDelays, Probe, RoundTrips
 from rewinddb.server.cluster.progress import Progress
+from rewinddb.server.data.disk_usage import DiskUsage
 
 STATUS_TTL_S: Final = 5.0
 
@@ -55,6 +56,7 @@ class MemberStatus(msgspec.Struct, array_like=True):
     """For how long it has heard the leader without a connection on which to answer."""
     recent_elections: int = 0
     """See `elections`."""
+    disk: DiskUsage | None = None
     probe: Probe | None = None
     """Set only in a message."""
 

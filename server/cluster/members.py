@@ -37,6 +37,7 @@ CAUGHT_UP_ENTRIES: Final = 1000  # a learner within this many entries of the lea
 
 CUT_OVERS: Final = "cut-overs"  # feature: knows which server answers its clients during a cutover
 CONFIRMS_RELEASE: Final = "confirmed releases"  # feature: reports when its clients resume after a cutover
+KEEPS_NO_HISTORY: Final = "keeps no history"  # added for `checkpoints.disk_percent: 0`, so that no table is kept
 FEATURES: Final = (
     "checkpoint snapshots",
     "joint changes",
@@ -150,6 +151,7 @@ class LocalMember:
     address: str
     version: str
     peers: Mapping[int, str]  # the other members' addresses when this server joined
+    features: tuple[str, ...] = FEATURES
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,7 @@ from rewinddb.server.cluster.members import (
     unique_name,
     with_reported_fields,
 )
+from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.server_info import SERVERS, ServerConfig
@@ -77,6 +78,37 @@ class StorageRow(msgspec.Struct, frozen=True):
         )
 
 
+class KeptTableRow(msgspec.Struct, frozen=True):
+    """See `KeptRows`."""
+
+    db: str
+    table: str
+    bytes: int
+    dropped: Timestamp
+    log_index: int
+    is_accident: bool
+
+
+class DiskRow(msgspec.Struct, frozen=True):
+    """See `DiskUsage`."""
+
+    size_bytes: int
+    storage_bytes: int
+    log_bytes: int
+    history_bytes: int
+    held_history_bytes: int
+    kept_tables: list[KeptTableRow]
+
+    @classmethod
+    def of(cls, usage: DiskUsage) -> DiskRow:
+        kept = [
+            KeptTableRow(one.db, one.table, one.bytes, Timestamp.at(one.dropped_ms), one.log_index, one.is_accident)
+            for one in usage.kept_tables
+        ]
+        sizes = usage.storage_bytes, usage.log_bytes, usage.history_bytes, usage.held_history_bytes
+        return cls(usage.disk_bytes, *sizes, kept)
+
+
 class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
     """A row of `rethinkdb.members`. For the fields from `health` on, see `Cluster.member_status_fields`."""
 
@@ -107,6 +139,7 @@ class MemberRow(msgspec.Struct, frozen=True, kw_only=True):
     snapshot: dict[str, int] | UnsetType = UNSET
     clock_ahead_ms: int | UnsetType = UNSET
     storage: StorageRow | UnsetType = UNSET
+    disk: DiskRow | UnsetType = UNSET
 
 
 def members_table(cluster: Cluster, allows_older_members: bool = False) -> SystemTable:
@@ -148,6 +181,7 @@ def _member_row(cluster: Cluster, member: Member) -> Row:
         joined=Timestamp.at(member.joined_ms),
         about=dict(member.about),
         storage=StorageRow.of(status.storage) if status and status.storage else UNSET,
+        disk=DiskRow.of(status.disk) if status and status.disk else UNSET,
         **cluster.member_status_fields(member),
     )
     return dict(documents.to_datum(row))

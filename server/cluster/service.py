@@ -7,10 +7,8 @@ identity, and only then does the Raft node start.
 from __future__ import annotations
 
 import logging
-import os
 import random
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred
@@ -49,7 +47,7 @@ from rewinddb.server.cluster.latency_probe import LatencyProbe
 from rewinddb.server.cluster.links import ClusterLinks, LinkedNode, cluster_certificate
 from rewinddb.server.cluster.listener import DiscoveryEndpoint, JoinHandler
 from rewinddb.server.cluster.member_queries import update_member
-from rewinddb.server.cluster.members import LocalMember
+from rewinddb.server.cluster.members import FEATURES, KEEPS_NO_HISTORY, LocalMember
 from rewinddb.server.cluster.members_tables import STARTED_AS, members_table
 from rewinddb.server.cluster.network import LoopNetwork
 from rewinddb.server.cluster.peer_monitors import ForeignPeerMonitor, ScaleDownMonitor
@@ -57,6 +55,7 @@ from rewinddb.server.cluster.progress import ProgressMonitor
 from rewinddb.server.cluster.remote_tables import RemoteTables
 from rewinddb.server.cluster.snapshot_files import FORMAT, suggests_damage
 from rewinddb.server.cluster.snapshots import SnapshotChecks, SnapshotManager
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import FIRST_MEMBER, DataDirectory
@@ -84,7 +83,7 @@ MAX_INFLIGHT_BYTES: Final = 1 << 20
 All of them may be read and sent in one loop iteration, which blocks clients for 20 ms per MiB of small entries. It
 still allows 100 MiB/s at a round-trip time of 10 ms.
 """
-LOW_DISK_SEGMENTS: Final = 4  # the leader steps down when there is room for fewer WAL segments than this
+
 POLL_INTERVAL_S: Final = 0.05
 REGISTRATION_POLL_S: Final = 0.002  # it takes one sync of the log, and delays each new branch
 CHECKS_LOGINS: Final = "forwarded logins"
@@ -179,6 +178,7 @@ class ClusterService:
         reactor: Any,
         timers: LoopTimers,
         snapshot_checks: SnapshotChecks,
+        disk: Disk,
         storage_status: Callable[[], StorageStatus | None],
         on_switch: Callable[[], None],
         now_ms: Callable[[], int],
@@ -191,6 +191,7 @@ class ClusterService:
         self._store = store
         self._reactor = reactor
         self._timers = timers
+        self._disk = disk
         self._storage_status = storage_status
         self._on_switch = on_switch
         self._on_fatal = on_fatal
@@ -263,8 +264,7 @@ class ClusterService:
             reactor=self._reactor,
             timers=self._timers,
             details=lambda: server_details(server_info()),
-            free_bytes=lambda: _free_bytes(self._directory.log),
-            low_bytes=LOW_DISK_SEGMENTS * self._settings.log.segment_bytes,
+            disk=self._disk,
             indexes_waiting=lambda: len(self._machine.indexes_waiting),
             storage_status=self._storage_status,
             propose=propose,
@@ -288,7 +288,10 @@ class ClusterService:
     def _local_member(self, name: str) -> LocalMember:
         identity = self._directory.identity
         peers = {int(member): address for member, address in identity.peers.items()}
-        return LocalMember(identity.cluster_id, identity.member_id, identity.server_id, name, "", VERSION, peers)
+        features = FEATURES if self._settings.checkpoints.disk_percent else (*FEATURES, KEEPS_NO_HISTORY)
+        return LocalMember(
+            identity.cluster_id, identity.member_id, identity.server_id, name, "", VERSION, peers, features
+        )
 
     def tables(self) -> Iterator[SystemTable]:
         """Yields the cluster's system tables."""
@@ -556,8 +559,3 @@ def server_details(server_info: ServerInfo) -> dict[str, Any]:
         "addresses": list(server_info.addresses),
         "advertised": [list(address) for address in server_info.advertised],
     }
-
-
-def _free_bytes(directory: Path) -> int:
-    disk = os.statvfs(directory if directory.exists() else directory.parent)  # see `DeletedLogMonitor`
-    return disk.f_bavail * disk.f_frsize

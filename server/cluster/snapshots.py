@@ -45,7 +45,7 @@ from rewinddb.server.cluster.snapshot_files import (
     SnapshotReader,
     list_files,
 )
-from rewinddb.server.data.disk_space import disk_usage, margin_bytes
+from rewinddb.server.data.disk_space import Space, measure
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.leftovers import leftovers
 from rewinddb.server.host.work_threads import in_daemon_thread
@@ -263,7 +263,7 @@ class SnapshotManager:
 
     def missing_bytes(self) -> int:
         """Returns how much of `required_bytes` is not free."""
-        return max(0, required - disk_usage(self._directory)[0]) if (required := self.required_bytes()) else 0
+        return max(0, required - measure(self._directory).free_bytes) if (required := self.required_bytes()) else 0
 
     def issues(self) -> Iterator[Issue]:
         if missing := self.missing_bytes():
@@ -289,21 +289,21 @@ class SnapshotManager:
 
     def has_room(self, size: int) -> bool:
         """Whether this many more bytes of a snapshot may be written."""
-        free_bytes, disk_bytes = disk_usage(self._directory)
-        return not disk_bytes or free_bytes >= size + self._margin_bytes(disk_bytes)
+        space = measure(self._directory)
+        return not space.disk_bytes or space.free_bytes >= size + self._margin_bytes(space)
 
     def refuse(self, incoming: IncomingSnapshot, size: int) -> DiskFull:
         """Gives up a transfer that needs room for `size` bytes, and returns the error for its sender."""
         self.stop_receiving(incoming)
         if not incoming.offset:
             incoming.discard()
-        self._required_bytes = size + self._margin_bytes(disk_usage(self._directory)[1])
+        self._required_bytes = size + self._margin_bytes(measure(self._directory))
         self.refused_s = self._reactor.seconds()
         self.free_leftovers()
         return DiskFull(f"It needs {format_size(self._required_bytes)} of free disk space for the snapshot.")
 
-    def _margin_bytes(self, disk_bytes: int) -> int:
-        return margin_bytes(disk_bytes) if self._is_withheld else 0
+    def _margin_bytes(self, space: Space) -> int:
+        return space.levels.margin if self._is_withheld else 0
 
     # -- the port `SnapshotStore` of consensus/snapshot_transfer
 

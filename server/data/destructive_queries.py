@@ -15,7 +15,7 @@ from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import Final
 
-from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect
@@ -105,8 +105,14 @@ def protected_entries(catalog: Catalog, since_ms: int) -> set[int]:
     return {
         *(one.first_index for one in PROTECTIONS.all(catalog).values() if one.time_ms >= since_ms),
         *(found.first_index for found in FINDINGS.all(catalog).values()),
-        *(kept.log_index for kept in catalog.kept.values()),
     }
+
+
+def is_accident(catalog: Catalog, kept: KeptTable) -> bool:
+    """Whether the drop of a kept table was found to be destructive and not routine, or still awaits its report."""
+    if any(found.first_index == kept.log_index for found in FINDINGS.all(catalog).values()):
+        return True
+    return any(one.covers(kept) for one in PROTECTIONS.all(catalog).values())
 
 
 @dataclass(slots=True, kw_only=True)

@@ -1,11 +1,15 @@
-"""Monitors free space on the data directory's disk, handles shortages and limits log retention.
+"""Measures a disk, and defines the order in which the users of its space give way.
 
-A full disk does not stop a running server. As space runs low, leftovers and then history are deleted, and log is
-released; writes are rejected only if that is not enough. A write that still finds no space waits, in the WAL
-(`wal.space`) or here for the storage engine. Reads continue.
+No other module asks the file system for free space, or compares it with a threshold of its own. From the top:
 
-The reserve is for getting out of a shortage. Compactions and index builds leave it alone, and deletions of rows leave
-half of it, so that a table can always be dropped (`dropped_space`).
+    `warning`       the issue `disk_low` appears, and the kept tables of routine drops are released
+    `history`       the history gives way from its oldest end
+    `nearly_full`   no history is left. Branches stop, the leader steps down, and the kept tables of accidents go
+    `margin`        jobs and other maintenance stop
+    `reserve`       writes are refused, except for deletions and drops
+
+Scratch files count as free space for the first three levels, since a job must not cost the history that it reads.
+`disk_monitor` acts on the last one.
 """
 
 from __future__ import annotations
@@ -13,45 +17,116 @@ from __future__ import annotations
 import logging
 import os
 import sys
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from collections import deque
+from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Final, Protocol, cast
+from typing import Final, NamedTuple
 
-from rewinddb.consensus.flush_policy import DEFAULT_FLUSH_BYTES
-from rewinddb.consensus.logstore import LogStore
-from rewinddb.consensus.node import Node
-from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
+from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
-from rewinddb.server.data.admission import Shortage, WriteAdmission
-from rewinddb.server.host.data_directory import DataDirectory
-from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import RocksEngine
-from rewinddb.wal.segment import is_spare
+from rewinddb.operating_system.os_calls import monotonic_seconds
+from rewinddb.server.data.disk_usage import DiskUsage
+from rewinddb.server.data.scratch_files import SCRATCH_DIR, scratch_bytes
 
 log = logging.getLogger("rewinddb.server")
 
+MAX_WARNING_BYTES: Final = 8 << 30
+MAX_HISTORY_BYTES: Final = 4 << 30
+MAX_NEARLY_FULL_BYTES: Final = 256 << 20
 MAX_RESERVED_BYTES: Final = 64 << 20
-RESERVED_DIVISOR: Final = 10  # 1/N of a small disk is kept free
-RESUME_FACTOR: Final = 1.5  # writes resume when this multiple of the reserve is free
-LOG_DIVISOR: Final = 2  # the retained log may take 1/N of its own size plus the free space
-FLUSH_DIVISOR: Final = 16  # flush whenever the log grows by 1/N of that sum, since only flushed log can be released
-SEGMENT_DIVISOR: Final = 8  # a segment ends at 1/N of that sum, since the log is released in whole segments
-MIN_SEGMENT_BYTES: Final = 1 << 20
-MIN_FLUSH_BYTES: Final = 4 << 20
-COMPACTED_BYTES_PER_S: Final = 1 << 30  # more than compactions can write
-MIN_WATCH_S: Final = 0.01
 MIN_INODES: Final = 16  # a failed flush or checkpoint deletes its files again
-DISK_NAME: Final = "The disk of this server"
-RESUME_TICKS: Final = 10  # seconds that writes wait for the storage engine, which looks for free space every 5
-MAX_STALL_TICKS: Final = 60  # seconds that the storage engine may take to resume once there is space
+SMALL_JOB_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that small repairs work on a full disk
+DELETION_S: Final = 5.0  # a deleted file may lose its name this long before its space is free
+DISK_LOW: Final = "disk_low"
 
 
-def disk_usage(directory: Path) -> tuple[int, int]:
-    """Returns (free bytes, total bytes) of the disk that holds `directory`. Raises OSError."""
+class Levels(NamedTuple):
+    """The thresholds of one disk in bytes of free space, highest first. All are 0 if it reports no size."""
+
+    warning: int
+    history: int
+    nearly_full: int
+    margin: int
+    reserve: int
+
+    @classmethod
+    def of(cls, disk_bytes: int) -> Levels:
+        reserve = min(MAX_RESERVED_BYTES, disk_bytes // 10)
+        history = max(min(MAX_HISTORY_BYTES, disk_bytes // 20), 2 * reserve)
+        return cls(
+            warning=max(min(MAX_WARNING_BYTES, disk_bytes // 10), 3 * reserve),
+            history=history,
+            nearly_full=min(MAX_NEARLY_FULL_BYTES, history * 7 // 8),
+            margin=reserve * 3 // 2,
+            reserve=reserve,
+        )
+
+
+class Space(NamedTuple):
+    """One measurement of a disk."""
+
+    free_bytes: int
+    disk_bytes: int
+
+    @property
+    def levels(self) -> Levels:
+        return Levels.of(self.disk_bytes)
+
+    def above(self, level: int) -> int:
+        """The free space above one of the `levels`. A disk that reports no size has no limit."""
+        return max(0, self.free_bytes - level) if self.disk_bytes else sys.maxsize
+
+    def plus(self, size: int) -> Space:
+        """The space once this many bytes have been deleted."""
+        return Space(self.free_bytes + size, self.disk_bytes)
+
+    @property
+    def spare_bytes(self) -> int:
+        """What maintenance may use without causing a shortage."""
+        return self.above(self.levels.margin)
+
+    @property
+    def compaction_bytes(self) -> int:
+        return self.above(self.levels.reserve)
+
+    @property
+    def branch_bytes(self) -> int:
+        """The free space as a branch sees it. It keeps its own reserve within that."""
+        return max(0, self.free_bytes - self.levels.nearly_full)
+
+    @property
+    def new_server_bytes(self) -> int:
+        """The data with which a server can start here."""
+        return self.above(self.levels.nearly_full)
+
+    @property
+    def memtable_bytes(self) -> int:
+        """After running out of space, RocksDB resumes only when a whole memtable's worth is free."""
+        return self.levels.reserve or MAX_RESERVED_BYTES
+
+    def log_bytes(self, present_bytes: int) -> int:
+        """What the retained log may take: half of the space that would be free without it."""
+        return (self.free_bytes + present_bytes) // 2
+
+    def history_bytes(self, present_bytes: int) -> int:
+        """What the history may take, whatever its share. It is negative below `nearly_full`.
+
+        Below its own level, the history may be as large as the free space above `nearly_full`. So with 3 GB free of
+        500 GB, an hour of history stays, whose deletion would not end the shortage.
+        """
+        without, levels = self.free_bytes + present_bytes, self.levels
+        return max(without - levels.history, (without - levels.nearly_full) // 2)
+
+    def fits_scratch(self, size: int, used: int = 0) -> bool:
+        """Whether a job may add `size` bytes to the scratch files that it has `used` so far."""
+        return size < self.spare_bytes or size + used <= self.free_bytes // SMALL_JOB_DIVISOR
+
+
+def measure(directory: Path) -> Space:
+    """Measures the disk that holds `directory`. Raises OSError."""
     disk = os.statvfs(directory)
-    return disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+    return Space(disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize)
 
 
 def lacks_inodes(directory: Path) -> bool:
@@ -60,313 +135,120 @@ def lacks_inodes(directory: Path) -> bool:
     return disk.f_files > 0 and disk.f_favail < MIN_INODES  # btrfs, which has no limit, reports no inodes at all
 
 
-def reserved_bytes(disk_bytes: int) -> int:
-    """The free space below which a disk of this size counts as full."""
-    return min(MAX_RESERVED_BYTES, disk_bytes // RESERVED_DIVISOR)
-
-
-def margin_bytes(disk_bytes: int) -> int:
-    """The free space that maintenance has to leave on a disk of this size."""
-    return int(reserved_bytes(disk_bytes) * RESUME_FACTOR)
-
-
-def spare_bytes(directory: Path, freed_bytes: int = 0) -> int:
-    """The space that maintenance may use on the disk of `directory` without causing a shortage. Raises OSError.
-
-    `freed_bytes` are about to be deleted there.
-    """
-    free_bytes, disk_bytes = disk_usage(directory)
-    return max(0, free_bytes + freed_bytes - margin_bytes(disk_bytes)) if disk_bytes else sys.maxsize
+def spare_bytes(directory: Path) -> int:
+    """`Space.spare_bytes` of the disk that holds `directory`. Raises OSError."""
+    return measure(directory).spare_bytes
 
 
 def compaction_room_bytes(directory: Path) -> int:
-    """The space above the reserve on the disk of `directory`, or 0 if that disk is gone."""
+    """`Space.compaction_bytes` of the disk that holds `directory`, or 0 if that disk is gone."""
     try:
-        free_bytes, disk_bytes = disk_usage(directory)
+        return measure(directory).compaction_bytes
     except OSError:  # the monitor stops the server
         return 0
-    return max(0, free_bytes - reserved_bytes(disk_bytes)) if disk_bytes else sys.maxsize
 
 
-def memtable_bytes(directory: Path) -> int:
-    """The memtable size limit for the disk that holds `directory`.
+class Disk:
+    """The disk of a running server. It tells each user of the space how much it may keep.
 
-    After running out of space, RocksDB resumes only when a whole memtable's worth is free, so a memtable must not
-    exceed the reserve.
-    """
-    return reserved_bytes(disk_usage(directory)[1]) or MAX_RESERVED_BYTES  # some network file systems report no size
-
-
-class RetainedHistory(Protocol):
-    """The checkpoints, and the log that is kept only for them."""
-
-    def reclaim(self) -> bool:
-        """Starts to delete all of it. Returns whether space is being freed."""
-
-    @property
-    def has_just_freed_space(self) -> bool: ...
-
-    @property
-    def size_bytes(self) -> int: ...
-
-
-class RetryOnFullDisk:
-    """A state machine wrapper that reports a full disk as a retryable stall, once `is_retry_enabled` is set.
-
-    The node retries every few milliseconds; `failures` counts the attempts.
-    """
-
-    def __init__(self, machine: Machine) -> None:
-        self._machine = machine
-        self.flush = machine.flush
-        self.is_retry_enabled = False
-        self.is_waiting = False
-        self.failures = 0
-
-    @property
-    def applied_index(self) -> int:
-        return self._machine.applied_index
-
-    def apply(self, entries: Sequence[tuple[int, bytes]]) -> None:
-        """See `consensus.ports.StateMachine`."""
-        try:
-            self._machine.apply(entries)
-        except NoSpace as error:
-            if not self.is_retry_enabled:
-                raise
-            if not self.is_waiting:
-                log.error("applying the log is paused until disk space is free: %s", error.message)
-            self.is_waiting = True
-            self.failures += 1
-            raise Overloaded(error.message) from error
-        self.is_waiting = False
-
-
-class DiskSpaceMonitor:
-    """The disk space monitor. After `begin`, `tick` must be called every second.
-
-    `required_bytes` returns the free space for which a snapshot is waiting, or 0. Writes can use up the reserve in less
-    than a second, so they also cause measurements, which `soon` schedules. `later` schedules a call after a delay.
+    Every answer comes from `_measure`, which logs the warning. So nothing is deleted for lack of space before that.
 
     Attributes:
-        is_short: Writes are refused.
-        is_tight: Also true while history is being deleted, and writes may use the reserve. Background work waits.
-        on_change: Called when a shortage begins or ends.
-        required_by_drop: Like `required_bytes`, for the compaction of a dropped table.
-        full_quorum: Returns the names of the members with a full disk, if no write can be committed without one.
+        usage: What takes the space. Each component enters its own part.
+        is_freeing: The space of a dropped table is about to be freed.
     """
 
     def __init__(
-        self,
-        directory: DataDirectory,
-        store: LogStore,
-        machine: Machine,
-        history: RetainedHistory,
-        on_fatal: Callable[[Exception], None],
-        disk: Callable[[Path], tuple[int, int]] = disk_usage,
-        disk_name: str = DISK_NAME,
-        required_bytes: Callable[[], int] = lambda: 0,
-        soon: Callable[[Callable[[], None]], object] = lambda call: call(),
-        *,
-        later: Callable[[float, Callable[[], None]], object],
+        self, path: Path, measure: Callable[[Path], Space] = measure, seconds: MonotonicClock = monotonic_seconds
     ) -> None:
-        self.on_change: Callable[[], object] = lambda: None
-        self.full_quorum: Callable[[], Sequence[str]] = lambda: ()
-        self.required_by_drop: Callable[[], int] = lambda: 0
-        self._rows = machine
-        self._soon = soon
-        self._later = later
-        self._is_scheduled = self._is_watching = False
-        self._data_directory = directory
-        self._path = directory.path
-        self._store = store
-        self._history = history
-        self._on_fatal = on_fatal
-        self.machine = RetryOnFullDisk(machine)
-        self._disk = disk
-        self._disk_name = disk_name
-        self._required_bytes = required_bytes
-        self._is_making_room = False
-        self._node: Node
-        self._admission: WriteAdmission
-        self._shortage = ""  # describes the last one
-        self.free_bytes, self._disk_bytes = disk(directory.path)
-        self.is_short = False
-        self.is_tight = False
-        self._rolled_index = 0  # the first of the last segment that was ended early
-        self._stalled_ticks = 0
-        self._failures = 0
+        self.path = path
+        self.usage = DiskUsage()
+        self.is_freeing = False
+        self._measure_disk = measure
+        self._seconds = seconds
+        self._scratch: deque[tuple[float, int]] = deque()  # the recent measurements, as (time, bytes)
+        self._is_low = False
+        self._nearly_full_s: float | None = None  # since when the free space has been below that level
 
-    def begin(self, node: Node, admission: WriteAdmission) -> None:
-        """Call once the server is up. From then on, writes wait for space instead of failing fatally."""
-        self._node, self._admission = node, admission
-        self.machine.is_retry_enabled = True
-        self._store.wait_for_space(lambda: self.machine.is_waiting)
-        self.tick()
+    def _measure(self) -> Space:
+        """Returns the space that would be free without the scratch files."""
+        usage, now_s = self.usage, self._seconds()
+        real = self._measure_disk(self.path)
+        levels, usage.scratch_bytes = real.levels, 0
+        if real.free_bytes < levels.warning:
+            usage.scratch_bytes = self._recent_scratch_bytes(now_s)
+            real = max(real, self._measure_disk(self.path))  # a job may have ended while they were listed
+        usage.free_bytes, usage.disk_bytes = real
+        space = real.plus(usage.scratch_bytes)
+        was_low, self._is_low = self._is_low, space.free_bytes < levels.warning
+        if self._is_low and not was_low:
+            log.warning("%s", self._describe())
+        if space.free_bytes >= levels.nearly_full:
+            self._nearly_full_s = None
+        elif self._nearly_full_s is None:
+            self._nearly_full_s = now_s
+        return space
 
-    def log_limit(self) -> int:
-        """How many bytes of log may be retained for archiving, lagging members and reads of past states."""
-        free_bytes, _ = self._disk(self._path)  # the last tick's value may be hundreds of megabytes too high
-        return 0 if self._is_making_room else (free_bytes + self._log_bytes()) // LOG_DIVISOR
-
-    def tick(self) -> None:
-        """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
-        if self.machine.failures == self._failures:
-            self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
-        self._failures = self.machine.failures
-        self._engine.on_growth = self.measure_soon
-        self._engine.fit_compactions()
-        self._measure()
-        self._check_engine(reserved_bytes(self._disk_bytes))
-
-    def measure_soon(self) -> None:
-        """Has no effect before `begin`."""
-        if self.machine.is_retry_enabled and not self._is_scheduled:
-            self._is_scheduled = True
-            self._soon(self._measure)
+    def _recent_scratch_bytes(self, now_s: float) -> int:
+        recent = self._scratch
+        while recent and now_s - recent[0][0] > DELETION_S:
+            recent.popleft()
+        size = scratch_bytes(self.path / SCRATCH_DIR)
+        while recent and recent[-1][1] <= size:
+            recent.pop()
+        recent.append((now_s, size))
+        return recent[0][1]
 
     @property
-    def _engine(self) -> RocksEngine:
-        return cast(RocksEngine, self._rows.engine)
+    def is_low(self) -> bool:
+        self._measure()
+        return self._is_low
 
-    def _watch_compactions(self) -> None:
-        """Checks the room again before compactions could have used it up, if that may be before the next tick.
+    @property
+    def scratch_bytes(self) -> int:
+        self._measure()
+        return self.usage.scratch_bytes
 
-        RocksDB starts one compaction after the other, and they free nothing while a checkpoint links their input. Ten
-        of 4 MB, of which each fits, then take 40 MB within a third of a second, with no write to cause a check.
-        """
-        if not self._is_watching and self._engine.starts_compactions:
-            lasts_s = self._engine.room_bytes() / COMPACTED_BYTES_PER_S
-            if lasts_s < 1:
-                self._is_watching = True
-                self._later(max(MIN_WATCH_S, lasts_s), self._check_compactions)
+    @property
+    def is_nearly_full(self) -> bool:
+        """It must have lasted, since deleting history or a compaction that ends may free the space again."""
+        self._measure()
+        return self._nearly_full_s is not None and self._seconds() - self._nearly_full_s >= DELETION_S
 
-    def _check_compactions(self) -> None:
-        self._is_watching = False
-        if self._engine.starts_compactions:
-            if self._engine.sizes()["running_compactions"]:  # smaller sizes can start a flush, which needs space too
-                self._engine.fit_compactions()
-            self._watch_compactions()
+    @property
+    def routine_bytes(self) -> int:
+        """What the kept tables of routine drops may take without causing the warning."""
+        space = self._measure().plus(self.usage.routine_bytes)
+        return space.above(space.levels.warning)
 
-    def _measure(self) -> None:
-        self._is_scheduled = False
-        self._watch_compactions()
-        try:
-            self._data_directory.check()
-        except FolderGone as error:
-            self._on_fatal(error)
-            return
-        self.free_bytes, self._disk_bytes = self._disk(self._path)
-        flusher = self._node.flusher
-        usable_bytes = self.free_bytes + self._log_bytes()
-        flusher.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, usable_bytes // FLUSH_DIVISOR))
-        reserved = reserved_bytes(self._disk_bytes)
-        left_bytes = max(0, self.free_bytes - self._store.queued_bytes - self._engine.memtable_bytes)
-        is_waiting = self._store.is_out_of_space or self.machine.is_waiting
-        if is_waiting and not self._node.is_leader:
-            self._node.fail_reads(f"{self._disk_name} is full.")
-        was_short = self.is_short
-        self.is_short = is_waiting or left_bytes < (reserved * RESUME_FACTOR if was_short else reserved)
-        self.is_tight = self.is_short
-        self._end_long_segment(max(MIN_SEGMENT_BYTES, usable_bytes // SEGMENT_DIVISOR))
-        if self.is_short and not was_short and self._is_about_to_recover(reserved):
-            self.is_short = False
-            self._store.drop_spares()
-            flusher.release()
-            flusher.flush_early(self._node.applied_index)
-        self._make_room()
-        if self.is_short or self._log_bytes() > self.log_limit():
-            flusher.release()
-        if self.is_short:
-            shortage = Shortage.REFUSES_GROWTH if left_bytes >= reserved // 2 else Shortage.REFUSES_ROWS
-            self._handle_shortage(Shortage.REFUSES_ALL if is_waiting else shortage, was_short)
-        else:
-            names = " and ".join(self.full_quorum())
-            self._admission.set_shortage(names and _describe_shortage(f"The disk of {names} is full"))
-            if was_short:
-                log.warning("disk has free space again (%s); accepting writes", format_size(self.free_bytes))
-        if self.is_short != was_short:
-            self.on_change()
+    def for_history(self) -> Space:
+        """The space by which to judge the history. It includes what gives way first."""
+        space = self._measure().plus(self.usage.routine_bytes)
+        if self.is_freeing and space.levels.nearly_full <= space.free_bytes < space.levels.history:
+            return space._replace(free_bytes=space.levels.history)
+        return space
 
-    def _end_long_segment(self, max_bytes: int) -> None:
-        """Otherwise the limit on the log could release a segment as soon as it ends, before a vault has all of it."""
-        for segment in self._store.segments[-1:]:
-            if segment.end > max_bytes and segment.first_index != self._rolled_index and not self.is_short:
-                self._rolled_index = segment.first_index
-                self._store.roll()
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether it would still be nearly full without everything that gives way before an accident's table."""
+        space = self._measure().plus(self.usage.routine_bytes + self.usage.history_bytes)
+        return space.free_bytes < space.levels.nearly_full
 
-    def _make_room(self) -> None:
-        """Gives up history and log for a snapshot or a drop that does not fit, but only if it fits without them."""
-        required = max(0 if self._node.is_leader else self._required_bytes(), self.required_by_drop())
-        missing, was_making_room = required - self.free_bytes, self._is_making_room
-        self._is_making_room = missing > 0 and missing <= self._expendable_bytes()
-        if self._is_making_room:
-            self._history.reclaim()
-            if not was_making_room:
-                self._store.drop_spares()
-                self._node.flusher.flush_early(self._node.applied_index)
-
-    def _expendable_bytes(self) -> int:
-        total = self._history.size_bytes + sum(segment.end for segment in self._store.segments[:-1])
-        for path in self._store.directory.iterdir():
-            with suppress(FileNotFoundError):
-                total += path.stat().st_size if is_spare(path.name) else 0
-        return total
-
-    def _is_about_to_recover(self, reserved: int) -> bool:
-        """Whether deleting history ends the shortage. Meanwhile writes use the reserve or wait; none is refused."""
-        is_only_retrying = self.free_bytes >= reserved and self._history.has_just_freed_space
-        return is_only_retrying or self._history.reclaim()
-
-    def _check_engine(self, reserved: int) -> None:
-        """Stops the server if the storage engine stays stalled despite free space. A restart fixes that."""
-        is_stalled = self.machine.is_waiting and self.free_bytes >= reserved * RESUME_FACTOR
-        is_stalled = is_stalled and not lacks_inodes(self._path)
-        self._stalled_ticks = self._stalled_ticks + 1 if is_stalled else 0
-        if self._stalled_ticks == MAX_STALL_TICKS:
-            self._on_fatal(
-                DiskFull(
-                    f"The storage engine in {self._path} found the disk full, and has not written since, although "
-                    f"{format_size(self.free_bytes)} are free.",
-                    "Restart the server. All acknowledged writes are safe in the log.",
-                )
-            )
-
-    def issues(self) -> Iterator[Issue]:
-        """The disk issues, for `current_issues`."""
-        if self.is_short:
-            info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
-            yield Issue.critical("disk_full", str(self._path), self._shortage, info)
-
-    def _handle_shortage(self, shortage: Shortage, was_short: bool) -> None:
-        state = f"{self._disk_name} is full ({format_size(self.free_bytes)} are free)"
-        text = _describe_shortage(state, shortage)
-        if lacks_inodes(self._path):
+    def issues(self, is_out_of_space: bool = False) -> Iterator[Issue]:
+        """The issue of the lowest level that has been reached, above the reserve."""
+        if self.is_nearly_full or is_out_of_space:
             text = (
-                f"{self._disk_name} has no free inodes, although {format_size(self.free_bytes)} are free: "
-                f"{shortage.value}. Delete files on it that do not belong to the server; `df -i` shows the inodes."
+                f"Its disk is nearly full: {format_size(self.usage.free_bytes)} are free. {self.usage.describe()} "
+                "Free some space, or enlarge the disk."
             )
-        self._shortage = f"{text} The data directory is {self._path}."
-        self._admission.set_shortage(self._shortage, shortage)
-        if not was_short:
-            log.error("%s", self._shortage)
-            self._store.drop_spares()
-        if not self._store.is_out_of_space or self.free_bytes < reserved_bytes(self._disk_bytes) * RESUME_FACTOR:
-            self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
-        if shortage is Shortage.REFUSES_ALL and not self._is_engine_resuming():  # or writes would wait indefinitely
-            self._node.fail_waiters(self._node.core.raft_term, self._shortage)
+            yield Issue.critical("disk_nearly_full", "", text, {"free_bytes": self.usage.free_bytes})
+        elif self._is_low:
+            yield Issue.warning(DISK_LOW, "", self._describe(), {"free_bytes": self.usage.free_bytes})
 
-    def _is_engine_resuming(self) -> bool:
-        """Whether the waiting writes have only met the error of an earlier flush, and the space is back."""
-        has_space = not self._store.is_out_of_space and self.free_bytes >= margin_bytes(self._disk_bytes)
-        return has_space and self._stalled_ticks < RESUME_TICKS and not lacks_inodes(self._path)
-
-    def _log_bytes(self) -> int:
-        return sum(segment.end for segment in self._store.segments)
-
-
-def _describe_shortage(state: str, shortage: Shortage = Shortage.REFUSES_GROWTH) -> str:
-    remedy = "Enlarge the disk, or drop a table or an index; deleting rows may not free any space."
-    if shortage is Shortage.REFUSES_ALL:
-        remedy = "Enlarge the disk, or delete files on it that do not belong to the server."
-    return f"{state}: {shortage.value} until there is more space. {remedy}"
+    def _describe(self) -> str:
+        usage, levels = self.usage, Levels.of(self.usage.disk_bytes)
+        return (
+            f"Disk space is low: {format_size(usage.free_bytes)} of {format_size(usage.disk_bytes)} are free. "
+            f"{usage.describe()} The history gives way below {format_size(levels.history)}, and the kept tables of "
+            f"accidents below {format_size(levels.nearly_full)}. Free some space, or enlarge the disk."
+        )

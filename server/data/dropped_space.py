@@ -18,6 +18,7 @@ from typing import Any, Final, cast
 from twisted.internet.defer import Deferred
 
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.storage.compaction_sizes import ROOM_FACTOR, Ranges, files_within, freeing_bytes
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
@@ -32,7 +33,6 @@ INTERVAL_S: Final = 60.0  # between compactions, each of which also rewrites the
 RETRY_S: Final = 5.0
 RECENT_S: Final = 30.0  # another member may have ended its shortage before this one applies the drop
 ESTIMATE_FACTOR: Final = 1.25  # sampling compresses rows better than the engine does
-URGENT_ROOM_BYTES: Final = 256 << 20  # with less, writes could fill the disk during those waits
 MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
 
 
@@ -55,6 +55,7 @@ class DroppedSpaceCollector:
         machine: Machine,
         seconds: MonotonicClock,
         in_thread: Callable[[Callable[[], None]], Deferred[Any]],
+        disk: Disk,
         is_short: Callable[[], bool] = lambda: False,
         free_bytes: Callable[[], float] = lambda: inf,
         reopen_without: Callable[[Ranges], Awaitable[None]] | None = None,
@@ -63,6 +64,7 @@ class DroppedSpaceCollector:
         self._machine = machine
         self._seconds = seconds
         self._in_thread = in_thread
+        self._disk = disk
         self._is_short = is_short
         self._is_cluster_short = is_cluster_short
         self._cluster_short_s = -inf
@@ -73,11 +75,21 @@ class DroppedSpaceCollector:
         self._ends_shortage = False  # the disk has been full meanwhile, so their compaction may use the reserve
         self.required_bytes = 0
         self._has_failed = False  # a compaction of these has not fit
+        self._is_stuck = False  # the last attempt has freed nothing
         self._due_s: float | None = None
         self._compacted_s = -INTERVAL_S
         self._freeing = BackgroundTask("freeing the space of dropped tables", log, retry_s=RETRY_S, seconds=seconds)
 
     def tick(self) -> None:
+        self._start_if_due()
+        self._disk.is_freeing = self._freeing.is_running or (self._may_free and not self._is_stuck)
+
+    @property
+    def _may_free(self) -> bool:
+        engine = cast(RocksEngine, self._machine.engine)
+        return engine.allows_compactions and bool(self._machine.dropped or self._dead)
+
+    def _start_if_due(self) -> None:
         machine, now_s = self._machine, self._seconds()
         engine = cast(RocksEngine, machine.engine)
         if self._is_cluster_short():
@@ -88,7 +100,7 @@ class DroppedSpaceCollector:
             return
         if not engine.allows_compactions:  # one that met damage would stop all writes
             return
-        if now_s >= self._due_s or self._is_short() or engine.room_bytes() < URGENT_ROOM_BYTES:
+        if now_s >= self._due_s or self._is_short() or self._disk.is_low:
             self._due_s = None
             self._find_dead(engine)
             if self._dead:
@@ -128,6 +140,7 @@ class DroppedSpaceCollector:
         errors, file_bytes = engine.sizes()["background_errors"], sum(file.size_bytes for file in files)
         needed = freeing_bytes(files, engine.base_level, ranges)
         fits, may_be_cancelled = needed <= room, errors and room < file_bytes
+        self._is_stuck = True
         if self._has_failed and not fits:
             return
         live_bytes = inf if fits else self._live_bytes(engine)
@@ -137,6 +150,7 @@ class DroppedSpaceCollector:
         may_use_reserve = self._ends_shortage and least_bytes < self._free_bytes()
         if self._reopen_without is not None and (may_be_cancelled or (not fits and files_within(files, ranges))):
             await self._reopen_without(ranges)
+            self._is_stuck = engine is self._machine.engine
         elif not fits and not may_use_reserve:
             self.required_bytes = least_bytes if self._ends_shortage else 0
             self._freeing.postpone(RETRY_S)
@@ -146,7 +160,7 @@ class DroppedSpaceCollector:
             self._has_failed = engine is self._machine.engine and engine.sizes()["background_errors"] > errors
             self.required_bytes = 0
             if not self._has_failed:
-                self._dead, self._ends_shortage = set(), False
+                self._dead, self._ends_shortage, self._is_stuck = set(), False, False
 
 
 def _ranges(dead: set[bytes], live: Iterable[bytes]) -> list[tuple[bytes, bytes]]:

@@ -12,10 +12,10 @@ All three are in the log, so they survive a restart and a change of leader. `bac
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from rewinddb.model.catalog import Catalog
+from rewinddb.model.catalog import Catalog, KeptTable
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.effect import Effect
 
@@ -27,10 +27,19 @@ RUNNING_KEY: Final = "running"
 
 
 class Protection(Document, frozen=True, kw_only=True):
-    """The state before the entry `first_index` was last found to be needed at `time_ms`."""
+    """The state before the entry `first_index` was last found to be needed at `time_ms`.
+
+    `drops` has the log index of each accident that is a drop. It is None from release 0.9.0, which did not list them.
+    """
 
     first_index: int
     time_ms: int
+    drops: Sequence[int] | None = None
+
+    def covers(self, kept: KeptTable) -> bool:
+        if self.drops is None:
+            return self.first_index <= kept.log_index and kept.time_ms <= self.time_ms
+        return kept.log_index in self.drops
 
 
 PROTECTIONS: Final = Collection("protected_history", Protection)
@@ -43,8 +52,11 @@ def accident_effects(catalog: Catalog, first_indexes: Iterable[int], now_ms: int
     """
     stored, key = PROTECTIONS.all(catalog), str(now_ms // MINUTE_MS)
     if indexes := list(first_indexes):
-        indexes += [stored[key].first_index] if key in stored else []
-        yield PROTECTIONS.put(catalog, key, Protection(first_index=min(indexes), time_ms=now_ms))
+        known = stored.get(key) or Protection(first_index=min(indexes), time_ms=now_ms, drops=())
+        kept_indexes = {kept.log_index for kept in catalog.kept.values()}
+        listed = None if known.drops is None else sorted({*known.drops, *kept_indexes.intersection(indexes)})
+        first_index = min(known.first_index, *indexes)
+        yield PROTECTIONS.put(catalog, key, Protection(first_index=first_index, time_ms=now_ms, drops=listed))
     for old_key, one in stored.items():
         if old_key != RUNNING_KEY and now_ms - one.time_ms >= PROTECTION_MS:
             yield PROTECTIONS.delete(old_key)
@@ -85,5 +97,5 @@ class RunningWrites:
         self._written_ms, self._proposed = {}, None
 
     def _protect(self, catalog: Catalog, now_ms: int) -> list[Effect]:
-        self._proposed = Protection(first_index=min(self._written_ms), time_ms=now_ms)
+        self._proposed = Protection(first_index=min(self._written_ms), time_ms=now_ms, drops=())
         return [PROTECTIONS.put(catalog, RUNNING_KEY, self._proposed)]

@@ -12,7 +12,6 @@ import errno
 import fcntl
 import os
 import re
-import shutil
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
@@ -25,6 +24,7 @@ from msgspec.structs import replace
 
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.model.storage_findings import CHECKPOINT, LOG, MISCOUNTED, UNREADABLE, Finding
+from rewinddb.server.data.disk_space import measure
 from rewinddb.server.jobs.messages import Event, WorkerRequest
 from rewinddb.server.jobs.pipe import WorkerPipe
 from rewinddb.storage.checking import (
@@ -226,7 +226,7 @@ class Check:
                     return
                 if now_s - measured_s >= MEASURE_INTERVAL_S:
                     measured_s = now_s
-                    if RETAINED_SHARE * retained_bytes(rows, request.rows) > shutil.disk_usage(rows).free:
+                    if RETAINED_SHARE * retained_bytes(rows, request.rows) > measure(rows).free_bytes:
                         return
 
     def _find_affected(self, file: Path) -> Generator[int, None, str]:

@@ -9,29 +9,23 @@ leave their files to the storage engine, and `ScratchGuard` checks them whenever
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import gettempdir
 from typing import Final
 
 from rewinddb.model.errors import NoScratchSpace
 from rewinddb.model.formatting import format_size
-from rewinddb.operating_system.os_calls import wall_seconds
-from rewinddb.server.data.disk_space import disk_usage, margin_bytes, reserved_bytes, spare_bytes
+from rewinddb.server.data.disk_space import measure, spare_bytes
+from rewinddb.server.data.scratch_files import scratch_bytes
 
-SMALL_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that small repairs work on a full disk
-BLOCK_BYTES: Final = 512  # the unit of `st_blocks`
-DELETION_S: Final = 5.0
-SCRATCH_DIR: Final = "backup"  # in the data directory
 FREE_SPACE_HINT: Final = "Free some space, or enlarge the disk."
 
 
 def has_room(folder: Path | None, size: int, used: int = 0) -> bool:
     """Whether a job may add `size` bytes to the `used` ones in `folder`, which is None for the temporary directory."""
-    existing = _existing(folder)
-    return size < spare_bytes(existing) or size + used <= disk_usage(existing)[0] // SMALL_DIVISOR
+    return measure(_existing(folder)).fits_scratch(size, used)
 
 
 def require_room(folder: Path | None, task: str, size: int) -> None:
@@ -43,7 +37,7 @@ def require_room(folder: Path | None, task: str, size: int) -> None:
 def require_more_room(folder: Path | None, task: str, size: int, used: int) -> None:
     """Like `require_room`, for a file of unknown final size that has `used` bytes, beside the job's other files."""
     if not has_room(folder, size, used):
-        used += 0 if folder is None else _own_bytes(folder)
+        used = max(used, 0 if folder is None else scratch_bytes(folder))
         raise shortage(folder, task, f"more than {format_size(used + size)}", used)
 
 
@@ -52,7 +46,7 @@ def shortage(folder: Path | None, task: str, needed: str, used: int = 0) -> NoSc
     existing = _existing(folder)
     return NoScratchSpace(
         f"{task} needs {needed} of scratch space, but the disk of {existing} can spare only "
-        f"{format_size(spare_bytes(existing, used))}.",
+        f"{format_size(measure(existing).plus(used).spare_bytes)}.",
         FREE_SPACE_HINT,
     )
 
@@ -75,46 +69,15 @@ class ScratchGuard:
 
     def check(self, done: int, total: int) -> None:
         """`done` of `total` is the progress of the phase that is writing, from which its need is extrapolated."""
-        if not spare_bytes(_existing(self._folder)) and not has_room(self._folder, 0, used := _own_bytes(self._folder)):
+        if not spare_bytes(_existing(self._folder)) and not has_room(
+            self._folder, 0, used := scratch_bytes(self._folder)
+        ):
             needed = (
                 f"about {format_size(used * total // done)}" if 0 < done < total else f"more than {format_size(used)}"
             )
             raise shortage(self._folder, "The job", needed, used)
 
 
-def usage_without_scratch(data_dir: Path, low_bytes: int) -> tuple[int, int]:
-    """Returns `disk_usage` for deciding on the history. Below `low_bytes`, scratch files count as free space.
-
-    Otherwise the preview of an undo would evict the very history that the undo needs. Once other files have taken half
-    of the margin that scratch files leave, the shortage is real.
-    """
-    free_bytes, disk_bytes = disk_usage(data_dir)
-    if (reserved_bytes(disk_bytes) + margin_bytes(disk_bytes)) // 2 <= free_bytes < low_bytes:
-        free_bytes += _own_bytes(data_dir / SCRATCH_DIR)
-        if _has_just_changed(data_dir / SCRATCH_DIR):  # a deleted file loses its name before its space is free
-            free_bytes = max(free_bytes, low_bytes)
-    return free_bytes, disk_bytes
-
-
-def _has_just_changed(folder: Path) -> bool:
-    for parent, _, _ in os.walk(folder):
-        with suppress(FileNotFoundError):
-            if abs(wall_seconds() - Path(parent).stat().st_mtime) < DELETION_S:
-                return True
-    return False
-
-
 def _existing(folder: Path | None) -> Path:
     path = Path(gettempdir()) if folder is None else folder.absolute()
     return next(filter(Path.exists, (path, *path.parents)))
-
-
-def _own_bytes(folder: Path) -> int:
-    """Returns the size of the files in a tree, except those that it shares with a checkpoint."""
-    size = 0
-    for parent, _, names in os.walk(folder):
-        for name in names:
-            with suppress(FileNotFoundError):
-                status = Path(parent, name).stat()
-                size += status.st_blocks * BLOCK_BYTES if status.st_nlink == 1 else 0
-    return size

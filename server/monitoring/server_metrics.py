@@ -5,7 +5,6 @@ They are computed on each scrape of the HTTP port, and agree with the system tab
 
 from __future__ import annotations
 
-import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -28,6 +27,7 @@ from rewinddb.server.cluster.health_labels import UNREACHABLE
 from rewinddb.server.cluster.members import role_of
 from rewinddb.server.cluster.progress import Cause
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.disk_space import measure
 from rewinddb.server.data.live.registry import LiveQueries
 from rewinddb.server.system_tables.table import system_table_uuid
 from rewinddb.wal.sync_timer import BUCKETS_S
@@ -133,12 +133,12 @@ class HealthCollector(Collector):
         self._directory = directory
 
     def collect(self) -> Iterator[Metric]:
-        disk, stalls = os.statvfs(self._directory), self._cluster.stalls
+        disk, stalls = measure(self._directory), self._cluster.stalls
         build = GaugeMetricFamily("rewinddb_build_info", "The running version; always 1.", labels=["version"])
         build.add_metric([VERSION], 1)
         yield build
-        yield _gauge("disk_free_bytes", "Free space on the disk of the data directory.", disk.f_bavail * disk.f_frsize)
-        yield _gauge("disk_size_bytes", "Size of the disk of the data directory.", disk.f_blocks * disk.f_frsize)
+        yield _gauge("disk_free_bytes", "Free space on the disk of the data directory.", disk.free_bytes)
+        yield _gauge("disk_size_bytes", "Size of the disk of the data directory.", disk.disk_bytes)
         lag_s = stalls.longest_ms() / 1000
         yield _gauge("loop_lag_seconds", "The longest event loop stall in the last minute.", lag_s)
         yield CounterMetricFamily(

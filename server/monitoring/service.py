@@ -9,7 +9,6 @@ from typing import Final
 
 import msgspec
 
-from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.operating_system.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.context.env import Env
@@ -122,16 +121,6 @@ def processes_table(
                 yield {"id": [server_id, process["pid"]], "server": name, **process}
 
     return SystemTable(PROCESSES, rows, write=refuse_writes(PROCESSES, "system table"))
-
-
-def disk_issues(cluster: Cluster) -> Iterator[Issue]:
-    """The issues of this server's disk."""
-    status = cluster.status()
-    if status.is_disk_low:
-        text = (
-            f"Its disk is nearly full: {format_size(status.free_bytes)} are free. Free some space, or enlarge the disk."
-        )
-        yield Issue.critical("disk_nearly_full", "", text, {"free_bytes": status.free_bytes})
 
 
 def _issues_of_servers(

@@ -3,7 +3,7 @@
 import os
 
 from rewinddb.branches.disk import LARGE_BYTES, BranchSize, disk_for_branch, disk_limit, measure_branches
-from rewinddb.server.data.disk_space import disk_usage
+from rewinddb.server.data.disk_space import measure
 
 
 def test_shared_files_are_free_or_counted_once(tmp_path):
@@ -31,7 +31,7 @@ def test_mostly_unshared_needs_size_and_share():
 
 
 def test_free_space_respects_limit_and_reserve(tmp_path):
-    free, size = disk_usage(tmp_path)
+    free, size = measure(tmp_path)
     assert disk_for_branch(lambda: 5)(tmp_path) == (5, size)
     left, _ = disk_for_branch(lambda: size)(tmp_path)
     assert left < free  # though other programs may have freed some since

@@ -12,6 +12,7 @@ from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size
+from rewinddb.server.data.scratch_files import Claim
 from rewinddb.server.jobs.scratch import require_more_room
 
 MEMORY_BYTES: Final = 8 << 20
@@ -29,6 +30,7 @@ class SpilledBytes:
         self._allowed = self._memory_bytes = memory_bytes or MEMORY_BYTES
         self._file = SpooledTemporaryFile(self._allowed, dir=None if folder is None else str(folder))  # noqa: SIM115
         self._folder = folder
+        self._claim: Claim | None = None
         self.size = 0
         finalize(self, self._file.close)
 
@@ -38,10 +40,18 @@ class SpilledBytes:
             on_disk = self.size if self.size > self._memory_bytes else 0
             self._allowed = size + CHECKED_BYTES
             require_more_room(self._folder, "The job", self._allowed - on_disk, on_disk)
+            self._claim_space()
         self._file.seek(self.size)
         self._file.write(content)
         self.size += len(content)
         return _PLACE.pack(self.size - len(content), len(content))
+
+    def _claim_space(self) -> None:
+        if self._folder is not None:
+            if self._claim is None:
+                self._claim = Claim(self._folder)
+                finalize(self, self._claim.close)
+            self._claim.resize(self._allowed)
 
     def get(self, handle: bytes) -> bytes:
         return self.read(*_PLACE.unpack(handle))

@@ -8,7 +8,6 @@ first rows show that starting more processes will pay.
 
 from __future__ import annotations
 
-import shutil
 import sys
 import time
 from collections.abc import Collection, Iterable
@@ -22,6 +21,7 @@ from rewinddb.model.errors import NoSpace
 from rewinddb.model.formatting import format_size
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the ReQL terms)
 from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.server.data.disk_space import measure
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.process_pool import ProcessPool
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -31,7 +31,7 @@ from rewinddb.storage.sorted_runs import RUN_BYTES, Run, partitions, write_parti
 
 PHASE: Final = "indexes"
 BLOCK_BYTES: Final = 64 << 10  # of rows that are decoded together
-MIN_FREE_BYTES: Final = 1 << 30  # what a large build leaves to a server on the same disk
+
 SCAN_SHARE: Final = 0.75  # of the progress; the rest is merging
 
 
@@ -175,10 +175,9 @@ class _Build:
         self._report(0)
 
     def _check_space(self) -> None:
-        """Stops before the disk is full: once less is free than both MIN_FREE_BYTES and the size of the runs."""
-        free = shutil.disk_usage(self._scratch).free
-        if free < MIN_FREE_BYTES and free < sum(run.path.stat().st_size for run in self._runs):
-            raise OSError(f"only {format_size(free)} of disk space are left")
+        space = measure(self._scratch)
+        if not space.spare_bytes and not space.fits_scratch(0, sum(run.path.stat().st_size for run in self._runs)):
+            raise OSError(f"only {format_size(space.free_bytes)} of disk space are left")
 
     def _report(self, merged_share: float) -> None:
         done = SCAN_SHARE * self._scanned + (1 - SCAN_SHARE) * self._total * merged_share

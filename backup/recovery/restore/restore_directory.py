@@ -7,13 +7,11 @@ are built before the directory is published, so no server can become ready witho
 
 from __future__ import annotations
 
-import shutil
 import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, suggesting_workarounds
@@ -30,12 +28,11 @@ from rewinddb.model.errors import DiskFull
 from rewinddb.model.formatting import format_size
 from rewinddb.operating_system.publishing import check_directory, publish_directory
 from rewinddb.server.cluster.new_log import copy_effects, create_log
+from rewinddb.server.data.disk_space import measure
 from rewinddb.server.host.data_directory import RESTORING_SUFFIX, DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog
 from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import RocksSettings
-
-MIN_FREE_BYTES: Final = 256 << 20
 
 FirstEffects = Callable[[Catalog, str, int], list[Effect]]
 """Returns the effects of a new cluster's first entry, given the restored catalog, its ID and the restored log index."""
@@ -105,9 +102,10 @@ def check_space(data_dir: Path, needed: int) -> None:
     """Raises DiskFull unless the file system on which `data_dir` will be created has room."""
     target = data_dir.resolve()
     existing = next(filter(Path.exists, (target, *target.parents)))
-    free = shutil.disk_usage(existing).free
-    if needed + MIN_FREE_BYTES > free:
-        raise DiskFull(f"The restore needs more than {format_size(needed)}; {existing} has {format_size(free)} free.")
+    space = measure(existing)
+    if needed >= space.new_server_bytes:
+        free = format_size(space.free_bytes)
+        raise DiskFull(f"The restore needs more than {format_size(needed)}; {existing} has {free} free.")
 
 
 def _read_catalog(rows: Path) -> Catalog:

@@ -9,6 +9,7 @@ may overlap with a deletion.
 
 from __future__ import annotations
 
+import errno
 import json
 import logging
 import os
@@ -67,6 +68,7 @@ class CheckpointDirectory:
         self._log_directory = self.path / RETAINED_LOG_DIR
         self._lock = threading.Lock()
         self.retains_log = False  # whether to keep the segments that the WAL releases
+        self.has_lacked_space = False  # whether the last segment that was not kept found no space, or was refused
         self.refused_number = 0  # segments up to this number also hold another history
         self.damaged_log: tuple[int, Path] | None = None  # segments up to this number go into that directory
         for entry in _entries(self.path):
@@ -210,6 +212,7 @@ class CheckpointDirectory:
                 return False
             return True
         if not self.retains_log or segment.number <= self.refused_number:
+            self.has_lacked_space = not self.retains_log
             return False
         path = self._log_directory / segment.path.name
         try:
@@ -219,6 +222,7 @@ class CheckpointDirectory:
             sync_path(self._log_directory)
         except OSError as error:
             log.warning("WAL segment %s cannot be retained for checkpoints: %s", segment.path.name, error)
+            self.has_lacked_space = error.errno in (errno.ENOSPC, errno.EDQUOT)
             return False
         with self._lock:
             self._log.append(RetainedSegment(segment.number, segment.first_index, segment.end, path))

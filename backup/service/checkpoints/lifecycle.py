@@ -38,25 +38,22 @@ from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.destructive_queries import protected_entries
-from rewinddb.server.data.disk_space import disk_usage, reserved_bytes
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.data.protected_history import PROTECTION_MS
 from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import LogTime, newest_timestamp_ms
 from rewinddb.server.integrity.records import new_generation
-from rewinddb.server.jobs.scratch import usage_without_scratch
 from rewinddb.storage.machine import Machine
 
 log = logging.getLogger("rewinddb.backup")
 
 DAY_MS: Final = 86_400_000
 MEASURE_INTERVAL_S: Final = 30.0  # interval between disk usage measurements
+LOW_MEASURE_INTERVAL_S: Final = 2.0  # while space is low, since compactions leave files to the checkpoints alone
 RETRY_S: Final = 300.0  # after a failure
 BUSY_POLL_S: Final = 0.1
 START_ATTEMPTS: Final = 3  # how many times a starting server asks for its first checkpoint, if the engine refuses it
-FREE_SHARE: Final = 20  # 1/FREE_SHARE of the disk is left free,
-MAX_FREE_BYTES: Final = 4 << 30  # but at most this much,
-RESERVES_FREE: Final = 2  # and at least this multiple of the free space below which writes are refused
 RECOVERY_S: Final = 15.0  # after space was freed, the log and the storage engine may need this long to write again
 
 
@@ -90,6 +87,13 @@ class CheckpointClocks:
     began_ms: int = 0
 
 
+class _Forced(NamedTuple):
+    """A deletion that does not wait for readers. It frees `size` bytes, or else deletes all history."""
+
+    reason: Reason
+    size: int | None = None
+
+
 class RetainedHistory(NamedTuple):
     """The checkpoints, and the log that is complete from `first_index` on; see `LocalLogInfo`."""
 
@@ -102,11 +106,11 @@ class RetainedHistory(NamedTuple):
 class CheckpointManager:
     """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
-    `disk` returns (free bytes, total bytes), and `in_thread` runs blocking calls. `free_leftovers` starts to delete
-    the files that give way before any checkpoint, and returns whether space is being freed.
+    `in_thread` runs blocking calls. `free_leftovers` starts to delete the files that give way before any checkpoint,
+    and returns whether space is being freed.
 
     Attributes:
-        generation: incremented before each forced deletion of all history, so that readers can detect it.
+        generation: incremented before each deletion that ignores the locks of readers, so that they can detect it.
         is_frozen: the rows are damaged, so no checkpoint is taken, and none that a repair may need is deleted.
         is_expendable: another member has sound rows, so a full disk deletes the history although it is frozen.
     """
@@ -119,7 +123,7 @@ class CheckpointManager:
         store: LogStore,
         clocks: CheckpointClocks,
         limits: CheckpointLimits,
-        disk: Callable[[], tuple[int, int]],
+        disk: Disk,
         in_thread: Callable[..., Deferred[Any]],
         free_leftovers: Callable[[], bool] = lambda: False,
     ) -> None:
@@ -140,6 +144,7 @@ class CheckpointManager:
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._protected_bytes = 0  # of that size, the part that the repair of accidents needs
         self._start = WindowStart(directory.path, directory.ensure_directory)
+        self._deletion_reason: Reason | None = None  # of the deletion in progress
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
@@ -211,10 +216,23 @@ class CheckpointManager:
 
     @property
     def protection_ms(self) -> int:
-        """How long this member keeps what the repair of an accident needs; 0 if it cannot at present."""
-        if not self._limits.disk_percent or self.is_branch or self.is_frozen or self._spare_bytes() < 0:
-            return 0
-        return min(self._limits.keep_ms, PROTECTION_MS)
+        """How long this member keeps what the repair of an accident needs; 0 if it keeps no history."""
+        return min(self._limits.keep_ms, PROTECTION_MS) if self._limits.disk_percent and not self.is_branch else 0
+
+    @property
+    def share_bytes(self) -> int:
+        """The history's share of the disk."""
+        return self._disk.for_history().disk_bytes * self._limits.disk_percent // 100
+
+    @property
+    def can_free_space(self) -> bool:
+        """Whether history is being deleted, or some is left that may be."""
+        return self._deleting.is_running or (self._may_reclaim and not self._has_delete_failed and self._has_files())
+
+    @property
+    def start_reason(self) -> Reason | None:
+        """Why the history that was deleted last is gone."""
+        return self._start.reason
 
     def describe_start(self) -> str:
         """Says where the local history begins, and why. Returns "" if it is complete."""
@@ -245,18 +263,22 @@ class CheckpointManager:
         self._measured_s -= MEASURE_INTERVAL_S
         self._taken_s -= MAX_INTERVAL_S
 
-    def reclaim(self) -> bool:
-        """Deletes all history, because writes would otherwise be refused. Returns whether space is being freed."""
+    def reclaim(self, missing_bytes: int | None) -> bool:
+        """Deletes this much history, or all, because writes would be refused. Returns whether space is being freed."""
         if self._is_freeing_leftovers():
             return True
-        if self.is_frozen and not self.is_expendable:
+        if self._may_reclaim and (missing_bytes is None or not self._has_files()):
+            self._directory.retains_log = False
+        if not self.can_free_space:
             return False
-        self._directory.retains_log = False
-        if not self._deleting.is_running and not self._has_delete_failed and self._has_files():
-            log.warning("deleting all checkpoints, because the disk is full")
-            self._start_pruning(everything=Reason.SHORTAGE)
-            return True
-        return self._deleting.is_running
+        if not self._deleting.is_running:
+            log.warning("deleting %s checkpoints, because the disk is full", "the oldest" if missing_bytes else "all")
+            self._start_pruning(_Forced(Reason.SHORTAGE, missing_bytes))
+        return True
+
+    @property
+    def _may_reclaim(self) -> bool:
+        return self.is_expendable or not self.is_frozen
 
     def _is_freeing_leftovers(self) -> bool:
         if is_freeing := not self._deleting.is_running and self._free_leftovers():
@@ -273,9 +295,9 @@ class CheckpointManager:
         while self._taking.is_running or self._deleting.is_running:
             await sleep(BUSY_POLL_S)
         with self._deleting.running_here():
-            await self._prune(everything=Reason.PURGE)
+            await self._prune(_Forced(Reason.PURGE))
             self._taken_s = self._clocks.seconds()
-            if takes_checkpoint and self._limits.disk_percent and self._spare_bytes() >= 0:
+            if takes_checkpoint and self._limits.disk_percent and not self._lacks_room():
                 await self._take()
 
     @property
@@ -335,7 +357,10 @@ class CheckpointManager:
 
     def tick(self) -> None:
         now_s = self._clocks.seconds()
-        if (self._spare_bytes() < 0 and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
+        self._report_size()
+        space = self._disk.for_history()
+        is_low = space.free_bytes < space.levels.history
+        if (is_low and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
             return
         if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
             self._start_pruning()
@@ -344,24 +369,26 @@ class CheckpointManager:
         elif self._is_due(now_s):
             self._taken_s = now_s
             self._taking.start(self._attempt, self._take)
-        elif now_s - self._measured_s >= MEASURE_INTERVAL_S:
+        elif now_s - self._measured_s >= (LOW_MEASURE_INTERVAL_S if is_low else MEASURE_INTERVAL_S):
             self._start_pruning()
+
+    def _report_size(self) -> None:
+        usage = self._disk.usage
+        usage.history_bytes, usage.held_history_bytes = self.size_bytes, min(self._protected_bytes, self.size_bytes)
 
     def _is_over_limit(self) -> bool:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
-        if self._spare_bytes() < 0:
-            return self._has_files() or self._directory.retains_log
-        return self._has_files() and self.size_bytes > self._max_bytes() + self._protected_bytes
+        return self._has_files() and (self._lacks_room() or self.size_bytes > self.share_bytes + self._protected_bytes)
+
+    def _lacks_room(self) -> bool:
+        return self.size_bytes > self._disk.for_history().history_bytes(self.size_bytes)
 
     def _has_files(self) -> bool:
         return self._directory.has_files
 
-    def _max_bytes(self) -> int:
-        return self._disk()[1] * self._limits.disk_percent // 100
-
-    def _start_pruning(self, everything: Reason | None = None) -> None:
+    def _start_pruning(self, forced: _Forced | None = None) -> None:
         async def prune() -> None:
-            self._has_delete_failed = not await self._attempt(lambda: self._prune(everything))
+            self._has_delete_failed = not await self._attempt(lambda: self._prune(forced))
 
         self._measured_s = self._clocks.seconds()
         self._deleting.start(prune)
@@ -378,7 +405,7 @@ class CheckpointManager:
         return True
 
     def _is_due(self, now_s: float) -> bool:
-        if not self._limits.disk_percent or self._spare_bytes() < 0 or not self._taking.is_due:
+        if not self._limits.disk_percent or not self._taking.is_due or self._lacks_room():
             return False
         if self.is_frozen or (self.is_branch and self.available):
             return False
@@ -407,36 +434,45 @@ class CheckpointManager:
             await self._in_thread(self._directory.add, self._checkpoint_at(log_index))
             self._refresh()
 
-    async def _prune(self, everything: Reason | None) -> None:
-        """Deletes checkpoints that are too old, too large or of another history; or all, even locked ones."""
-        if everything:
+    async def _prune(self, forced: _Forced | None) -> None:
+        """Deletes the checkpoints that are too old, too large or of another history, and their log."""
+        if forced:
             self.generation += 1
         existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
-        positioned = [] if everything else list(map(self._positions(0).place, self.available))
-        now_ms, keep_ms, spare_bytes = self._clocks.retention_ms(), self._limits.keep_ms, self._spare_bytes()
-        share_bytes, accidents = self._max_bytes(), protected_entries(self._rows.catalog, now_ms - PROTECTION_MS)
+        deletes_all = forced is not None and forced.size is None
+        positioned = [] if deletes_all else list(map(self._positions(0).place, self.available))
+        now_ms, keep_ms, space = self._clocks.retention_ms(), self._limits.keep_ms, self._disk.for_history()
+        share_bytes, accidents = self.share_bytes, protected_entries(self._rows.catalog, now_ms - PROTECTION_MS)
 
         def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
             return self._directory.measure([one.checkpoint for one in some])
 
         def prune() -> tuple[Retention, bool]:
             """Also returns whether anything was deleted."""
-            limits = RetentionLimits(now_ms, keep_ms, share_bytes, measure(positioned).size + spare_bytes)
+            size = measure(positioned).size
+            room_bytes = size - forced.size if forced and forced.size else space.history_bytes(size)
+            limits = RetentionLimits(now_ms, keep_ms, share_bytes, room_bytes)
             plan = plan_retention(positioned, accidents, limits, measure)
+            self._deletion_reason = forced.reason if forced else plan.reason
             retained = {one.checkpoint for one in plan.retained}
             for checkpoint in existing:
-                if checkpoint not in retained and not self._directory.remove(checkpoint, force=bool(everything)):
+                if checkpoint not in retained and not self._directory.remove(checkpoint, force=bool(forced)):
                     retained.add(checkpoint)  # locked by a reader
+            retained.update(one for one in self._directory.checkpoints() if one not in existing and not deletes_all)
             has_released = self._directory.release_log(min(retained).log_index if retained else None)
             self._row_bytes = self._directory.measure(retained).row_bytes
             return plan, has_released or not retained.issuperset(existing)
 
-        plan, has_deleted = await self._in_thread(prune)
-        if has_deleted:
-            self._freed_s = self._clocks.seconds()
-        self._protected_bytes = plan.protected_bytes
-        self._refresh(everything or plan.reason)
+        try:
+            plan, has_deleted = await self._in_thread(prune)
+            if has_deleted:
+                self._freed_s = self._clocks.seconds()
+            self._protected_bytes = plan.protected_bytes
+        finally:
+            self._refresh()
+            self._deletion_reason = None
+            self._report_size()
 
     # -- state
 
@@ -444,18 +480,20 @@ class CheckpointManager:
         first = self._store.first_index()
         self._directory.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
 
-    def _refresh(self, reason: Reason = Reason.SHORTAGE) -> None:
+    def _refresh(self, reason: Reason | None = None) -> None:
         """Updates `available`, the checkpoints from which the log is complete. `reason` is why any may be gone.
 
-        Unless this class has deleted something, that is a shortage, during which the WAL's segments are not retained.
+        Unless this class is deleting something, that can only be a segment of the WAL that could not be retained.
         """
+        lost = Reason.SHORTAGE if self._directory.has_lacked_space else Reason.LOST_LOG
+        reason = reason or self._deletion_reason or lost
         self._record_terms()
         first = self._first_index()
         self._directory.discard_terms(first - 1)
         found = [one for one in self._directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
         self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
         self._start.update(self.oldest, reason, self._clocks.retention_ms())
-        self._directory.retains_log = bool(self.available and self._limits.disk_percent and self._spare_bytes() > 0)
+        self._directory.retains_log = bool(self.available and self._limits.disk_percent)
 
     def _usable(self) -> list[Checkpoint]:
         """`available`, without the checkpoints whose log the WAL has deleted since the last refresh."""
@@ -494,20 +532,12 @@ class CheckpointManager:
         files += [(segment.first_index, segment.end) for segment in self._store.segments]
         return LogPositions(files, self._store.last_index())
 
-    def _spare_bytes(self) -> int:
-        """Returns how many more bytes checkpoints may use; negative if they must free space."""
-        free, disk_bytes = self._disk()
-        return free - _kept_free_bytes(disk_bytes)
-
-
-def _kept_free_bytes(disk_bytes: int) -> int:
-    return max(min(disk_bytes // FREE_SHARE, MAX_FREE_BYTES), RESERVES_FREE * reserved_bytes(disk_bytes))
-
 
 def create_checkpoint_manager(
     settings: CheckpointSettings,
     *,
     data: DataDirectory,
+    disk: Disk,
     directory: CheckpointDirectory,
     machine: Machine,
     store: LogStore,
@@ -525,7 +555,7 @@ def create_checkpoint_manager(
             monotonic_seconds, log_time.retention_ms, partial(newest_timestamp_ms, store), began_ms
         ),
         limits=CheckpointLimits(settings.disk_percent, settings.keep_ms, is_branch),
-        disk=lambda: usage_without_scratch(data.path, _kept_free_bytes(disk_usage(data.path)[1]) + 1),
+        disk=disk,
         in_thread=deferToThread,
         free_leftovers=free_leftovers,
     )

@@ -131,7 +131,7 @@ def plan_retention(
     protected_bytes = measure(protected).size if protected else 0
     max_bytes = min(share_bytes + protected_bytes, room_bytes)
     retained = select_retained(checkpoints, now_ms, keep_ms, max_bytes, measure, protected)
-    if retained and retained[0].checkpoint.time_ms <= now_ms - keep_ms:
+    if retained and retained[0] == _recent(checkpoints, now_ms - keep_ms)[0]:
         return Retention(retained, protected_bytes, Reason.AGE)
     is_short = max_bytes == room_bytes or protected[:1] != needed[:1]
     return Retention(retained, protected_bytes, Reason.SHORTAGE if is_short else Reason.SHARE)
@@ -166,14 +166,20 @@ def select_retained(
     `keep_ms` limits how far back they reach, and `measure` returns the disk usage of a subset. The `protected` ones
     are deleted only for their age, so `max_bytes` must allow for them.
     """
-    left = list(checkpoints)
-    while len(left) > 1 and left[1].checkpoint.time_ms <= now_ms - keep_ms:
-        del left[0]
+    left = _recent(checkpoints, now_ms - keep_ms)
     while max_bytes > 0 and (deletable := [at for at, one in enumerate(left) if one not in protected]):
         if (usage := measure(left)).size <= max_bytes and usage.links <= MAX_LINKS:
             break
         del left[_next_to_delete(left, deletable, now_ms, usage, usage.size > max_bytes)]
     return left if max_bytes > 0 else []
+
+
+def _recent(checkpoints: Sequence[PositionedCheckpoint], since_ms: int) -> list[PositionedCheckpoint]:
+    """Returns the checkpoints that are needed to reach back to a time."""
+    left = list(checkpoints)
+    while len(left) > 1 and left[1].checkpoint.time_ms <= since_ms:
+        del left[0]
+    return left
 
 
 def _next_to_delete(

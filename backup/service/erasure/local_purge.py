@@ -24,7 +24,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.server.context import ServerContext
-from rewinddb.server.data.disk_space import disk_usage, margin_bytes, spare_bytes
+from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR, exclusive_bytes
@@ -88,14 +88,15 @@ class LocalPurge:
         directory, engine = self._server.directory, self._server.machine.engine
         assert isinstance(engine, RocksEngine)
         others = [directory.path / name for name in (CHECKPOINTS_DIR, SNAPSHOTS_DIR, DAMAGED_DIR)]
-        kept, (free_bytes, disk_bytes) = engine.file_inodes(), disk_usage(directory.path)
+        kept, free_bytes = engine.file_inodes(), measure(directory.path).free_bytes
         with os.scandir(directory.rows) as entries:
             kept.update(entry.inode() for entry in entries if not entry.name.endswith(".sst"))
         free_bytes -= engine.sizes()["memtable_bytes"]  # they are flushed first
         held: int = await self._context.in_thread(
             exclusive_bytes, directory.path, [directory.rows, directory.log, *others], kept
         )
-        self._room_bytes = min(free_bytes, disk_usage(directory.path)[0]) + held - margin_bytes(disk_bytes)
+        space = measure(directory.path)
+        self._room_bytes = min(free_bytes, space.free_bytes) + held - space.levels.margin
         return self._room_bytes
 
     def spare_bytes(self) -> int:

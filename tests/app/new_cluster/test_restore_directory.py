@@ -4,7 +4,6 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.backup.recovery.reading.restore_plan import plan_from_vault
-from rewinddb.backup.recovery.restore import restore_directory as module
 from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
 from rewinddb.backup.recovery.restore.restore_directory import restore_to_directory
 from rewinddb.backup.vaults.format.plan import NoBaseImage
@@ -21,6 +20,7 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.fake_server import SYSTEM, FakeServer
 from tests.backup.vault_kit import OfflineVault
+from tests.disk_kit import leave_free_bytes
 from tests.platforms import open_in
 
 
@@ -128,7 +128,7 @@ def test_failed_restore_is_cleaned_up_and_killed_one_restarts(source, tmp_path, 
     assert not list(tmp_path.glob("new*"))
     (source.path / "main" / block).write_bytes(whole)
     with monkeypatch.context() as patched:
-        patched.setattr(module, "MIN_FREE_BYTES", 1 << 60)
+        leave_free_bytes(patched, 200_000_000)
         with pytest.raises(DiskFull, match="The restore needs"):
             restore_to_directory(plan, tmp_path / "new", nothing, lambda: 5)
     with publishing.publish_directory(tmp_path / "new", ".restoring"), pytest.raises(FolderInUse):

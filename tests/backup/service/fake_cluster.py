@@ -20,6 +20,7 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
 from rewinddb.server.cluster.progress import Progress
 from rewinddb.server.cluster.shared_status import SharedStatus
+from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.monitoring.issues import IssueRegistry
@@ -27,7 +28,7 @@ from rewinddb.storage.machine import Machine
 from tests.backup.service.fake_server import STEP_S, THREAD_WAIT_S, DiskLog, FakeServer
 from tests.consensus.single_member import PLAIN, SingleMember
 
-FREE_BYTES, LOW_BYTES = 1 << 30, 1 << 20
+FREE_BYTES = DISK_BYTES = 1 << 30
 
 
 class SharedLog(DiskLog):
@@ -119,8 +120,7 @@ class FakeMember(FakeServer):
             reactor=self.clock,
             timers=self.clock,  # type: ignore[arg-type]
             details=dict,
-            free_bytes=lambda: self.free_bytes,
-            low_bytes=LOW_BYTES,
+            disk=Disk(self.folder.path, lambda path: Space(self.free_bytes, DISK_BYTES), self.clock.seconds),
             indexes_waiting=lambda: self.indexes_waiting,
             storage_status=lambda: None,
             propose=self.propose,

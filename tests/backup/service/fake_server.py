@@ -31,6 +31,7 @@ from rewinddb.model.effect import Effect, encode
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.compilation.index_functions import index_function
+from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.log_time import newest_timestamp_ms
 from rewinddb.server.jobs import pipe
@@ -234,7 +235,7 @@ class FakeServer(SmallWorld):
                 self.clock.seconds, lambda: self.now_ms, lambda index: newest_timestamp_ms(store, index)
             ),
             limits=CheckpointLimits(disk_percent, 86_400_000),
-            disk=lambda: (1 << 40, 1 << 40),
+            disk=Disk(self.folder.path, lambda path: Space(1 << 40, 1 << 40)),
             in_thread=in_thread,
         )
         self.documents = SystemDocuments(

@@ -1,238 +1,129 @@
-"""Disk space monitoring: write refusal, log retention and recovery."""
+"""The order in which the users of a disk give way."""
 
-from types import SimpleNamespace
+import random
+from itertools import pairwise
 
 import pytest
 from twisted.internet.task import Clock
 
-from rewinddb.model.errors import DiskFull, FolderGone, NoSpace, Overloaded
-from rewinddb.server.data.admission import Shortage
-from rewinddb.server.data.disk_space import (
-    MAX_RESERVED_BYTES,
-    DiskSpaceMonitor,
-    disk_usage,
-    memtable_bytes,
-    reserved_bytes,
-)
+from rewinddb.backup.recovery.reading.spill import SpilledBytes
+from rewinddb.server.data.disk_space import DELETION_S, MAX_RESERVED_BYTES, Disk, Levels, Space
+from rewinddb.server.data.disk_usage import KeptRows
+from rewinddb.server.data.scratch_files import CLAIM_SUFFIX, SCRATCH_DIR, Claim, scratch_bytes
 
-DISK = 400_000_000
+MB, GB = 10**6, 10**9
 
 
 class World:
-    """A 400 MB disk and the server components that the monitor uses."""
+    def __init__(self, path, disk_bytes=500 * GB):
+        self.free_bytes, self.clock = disk_bytes // 2, Clock()
+        self.disk = Disk(path, lambda path: Space(self.free_bytes, disk_bytes), self.clock.seconds)
+        (path / SCRATCH_DIR).mkdir(exist_ok=True)
 
-    def __init__(self, log_bytes=100_000_000):
-        self.free = 200_000_000
-        self.calls = []
-        self.store = SimpleNamespace(
-            segments=[SimpleNamespace(end=log_bytes, first_index=1), SimpleNamespace(end=0, first_index=8)],
-            is_out_of_space=False,
-            queued_bytes=0,
-            roll=lambda: self.calls.append("roll"),
-            wait_for_space=self.wait_for_space,
-            drop_spares=lambda: self.calls.append("no spares"),
-        )
-        flusher = SimpleNamespace(
-            policy=SimpleNamespace(every_bytes=0),
-            release=lambda: self.calls.append("release"),
-            flush_early=lambda applied: self.calls.append("flush"),
-        )
-        self.node = SimpleNamespace(
-            flusher=flusher,
-            is_leader=True,
-            applied_index=7,
-            core=SimpleNamespace(raft_term=3),
-            fail_waiters=lambda term, why: self.calls.append(("give up", term)),
-        )
-        self.set_shortage("")
-        self.is_gone, self.fatal = False, []
-        self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
-        self.clock = Clock()
-        machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
-        folder = SimpleNamespace(path=".", check=self.check)
-        self.history = SimpleNamespace(reclaim=lambda: False, has_just_freed_space=False)
-        self.space = DiskSpaceMonitor(
-            folder,
-            self.store,
-            machine,
-            self.history,
-            self.fatal.append,
-            lambda path: (self.free, DISK),
-            later=self.clock.callLater,
-        )
-        self.machine = self.space.machine
-        self.error = None
-        self.space.begin(self.node, self)
-
-    def set_shortage(self, reason, level=Shortage.REFUSES_GROWTH):
-        self.shortage, self.may_delete = reason, level is not Shortage.REFUSES_ALL
-        self.level = level
-
-    def check(self):
-        if self.is_gone:
-            raise FolderGone("/data is gone")
-
-    def wait_for_space(self, should_yield):
-        self.calls.append("patient")
-        self.should_yield = should_yield
-
-    def apply(self, entries):
-        if self.error is not None:
-            raise self.error
-
-    def tick(self, free):
-        self.free = free
-        self.calls.clear()
-        self.space.tick()
+    def issues(self, free_bytes):
+        """The issues once this much has been free for a while."""
+        self.free_bytes = free_bytes
+        list(self.disk.issues())
+        self.clock.advance(DELETION_S + 1)
+        return [(issue.kind, issue.is_critical) for issue in self.disk.issues()]
 
 
-def test_no_write_is_refused_while_history_is_being_deleted():
-    world = World()
-    world.history.reclaim = lambda: True
-    world.store.is_out_of_space = True
-    world.tick(0)
-    assert (world.shortage, world.calls[:3]) == ("", ["no spares", "release", "flush"])
-    world.history.reclaim, world.history.has_just_freed_space = lambda: False, True
-    world.tick(200_000_000)  # the log has not retried yet
-    assert world.shortage == "" and ("give up", 3) not in world.calls
-    world.tick(0)  # the history was not what filled the disk
-    assert world.shortage
+def disk_sizes(seed):
+    rng = random.Random(seed)
+    return [200 * MB, 10_000 * GB, *(round(200 * MB * 50_000 ** rng.random()) for _ in range(20))]
 
 
-def test_write_refusal_has_hysteresis():
-    world = World()
-    assert world.calls == ["patient"]
-    world.tick(39_000_000)
-    assert "read and deleted, but not written" in world.shortage
-    assert world.calls == ["release", "no spares", "flush"]
-    assert [(issue.kind, issue.is_critical) for issue in world.space.issues()] == [("disk_full", True)]
-    world.tick(45_000_000)  # not enough to resume
-    assert world.shortage
-    world.tick(61_000_000)
-    assert world.shortage == ""
-    assert list(world.space.issues()) == []
+@pytest.mark.parametrize("seed", range(5))
+def test_levels_are_in_order_on_every_disk(seed):
+    for size in disk_sizes(seed):
+        assert all(higher > lower for higher, lower in pairwise([size // 2, *Levels.of(size), 0])), size
 
 
-def test_waiting_writes_fail_without_space():
-    world = World()
-    world.store.is_out_of_space = True
-    world.tick(100_000_000)
-    assert ("give up", 3) in world.calls
-    assert not world.may_delete
+@pytest.mark.parametrize("seed", range(5))
+def test_users_give_way_in_order_as_a_disk_fills(tmp_path, seed):
+    rng = random.Random(seed)
+    for size in disk_sizes(seed):
+        world = World(tmp_path, size)
+        usage, levels, events = world.disk.usage, Levels.of(size), {}
+        usage.history_bytes = history_bytes = round(size * rng.uniform(0.03, 0.2))
+        usage.kept_tables = [
+            KeptRows("shop", "staging", round(size * rng.uniform(0.001, 0.1)), 0, 1, is_accident=False)
+        ]
+        while world.free_bytes >= levels.reserve:
+            world.free_bytes -= world.free_bytes // 25
+            if usage.routine_bytes > world.disk.routine_bytes:
+                events.setdefault("routine drops go", world.disk.is_low)
+                world.free_bytes, usage.kept_tables = world.free_bytes + usage.routine_bytes, []
+            kept_bytes = max(0, min(usage.history_bytes, world.disk.for_history().history_bytes(usage.history_bytes)))
+            world.free_bytes, usage.history_bytes = world.free_bytes + usage.history_bytes - kept_bytes, kept_bytes
+            space = Space(world.free_bytes, size)
+            happened = {
+                "warning": bool(world.issues(world.free_bytes)),
+                "history shrinks": kept_bytes < history_bytes,
+                "branches stop": space.branch_bytes < levels.reserve and not kept_bytes,
+                "history is gone": not kept_bytes,
+                "leader steps down": world.disk.is_nearly_full,
+                "accidents go": world.disk.is_exhausted,
+                "jobs stop": not space.spare_bytes,
+                "compactions stop": not space.compaction_bytes,
+            }
+            events |= {name: True for name, is_due in happened.items() if is_due and name not in events}
+        assert list(events) == ["routine drops go", *happened] and all(events.values()), size
 
 
-def test_log_limit_is_half_of_log_plus_free_space():
-    world = World()
-    assert world.space.log_limit() == 150_000_000
-    world.tick(40_000_001)
-    assert world.calls == ["release"]
-    assert world.node.flusher.policy.every_bytes == 140_000_001 // 16
+def test_warning_is_logged_before_the_history_learns_of_a_shortage(tmp_path, caplog):
+    world = World(tmp_path)
+    usage = world.disk.usage
+    usage.storage_bytes, usage.history_bytes, usage.held_history_bytes = 300 * GB, 150 * GB, 120 * GB
+    usage.kept_tables = [KeptRows("shop", "orders", 100 * GB, 0, 1, is_accident=True)]
+    world.free_bytes = 3 * GB
+    assert world.disk.for_history().history_bytes(150 * GB) < 150 * GB
+    assert [record.levelname for record in caplog.records] == ["WARNING"]
+    assert (
+        "tables and indexes 200.0 GB, history held for accidents 120.0 GB, 1 kept table 100.0 GB, other files 47.0 GB"
+    ) in caplog.text
 
 
-def test_full_disk_is_retryable_after_startup():
-    world = World()
-    world.error = NoSpace("No space left on device")
-    with pytest.raises(Overloaded, match="No space left"):
-        world.machine.apply([])
-    world.tick(100_000_000)
-    assert "neither written nor deleted" in world.shortage
-    world.error = None
-    world.machine.apply([])
-    world.tick(100_000_000)
-    assert world.shortage == ""
-    world.machine.is_retry_enabled, world.error = False, NoSpace("No space left on device")
-    with pytest.raises(NoSpace):
-        world.machine.apply([])
+def test_issue_is_critical_only_if_the_disk_stays_nearly_full(tmp_path):
+    world = World(tmp_path)
+    assert world.issues(9 * GB) == []
+    assert world.issues(3 * GB) == [("disk_low", False)]
+    world.free_bytes = 200 * MB
+    assert not world.disk.is_nearly_full
+    assert world.issues(200 * MB) == [("disk_nearly_full", True)]
+    assert world.issues(9 * GB) == []
 
 
-def test_missing_directory_is_fatal():
-    world = World()
-    world.is_gone = True
-    world.tick(200_000_000)
-    assert [type(error) for error in world.fatal] == [FolderGone]
+def test_history_that_would_not_end_the_shortage_stays():
+    assert Space(3 * GB, 500 * GB).history_bytes(GB) > GB
+    assert Space(200 * MB, 500 * GB).history_bytes(MB) < 0
 
 
-def test_log_leaves_space_to_waiting_rows():
-    world = World()
-    world.error = NoSpace("No space left on device")
-    for _ in range(3):
-        with pytest.raises(Overloaded):
-            world.machine.apply([])
-        world.tick(100_000_000)
-        assert world.should_yield()
-    world.tick(100_000_000)  # a snapshot has replaced the rows, so nothing retries
-    assert not world.should_yield() and world.shortage == ""
+def test_scratch_files_count_as_free_until_their_space_has_returned(tmp_path):
+    world = World(tmp_path)
+    claim = Claim(tmp_path / SCRATCH_DIR)
+    claim.resize(20 * GB)
+    assert world.issues(100 * MB) == [] and world.disk.for_history().free_bytes > 20 * GB
+    claim.close()
+    assert not world.disk.is_low
+    assert world.issues(100 * MB) == [("disk_low", False)]
 
 
-def test_engine_stalled_despite_free_space_is_fatal():
-    world = World()
-    world.error = NoSpace("No space left on device")
-    for free in [50_000_000] * 100 + [60_000_000] * 60:  # the first is not enough
-        assert not world.fatal
-        with pytest.raises(Overloaded):
-            world.machine.apply([])
-        world.tick(free)
-    assert [type(error) for error in world.fatal] == [DiskFull]
-    assert "60.0 MB" in world.fatal[0].message
+def test_unnamed_scratch_files_are_measured_but_not_those_of_a_killed_job(tmp_path):
+    spilled = SpilledBytes(tmp_path, 1000)
+    spilled.put(bytes(5 * MB))
+    assert 5 * MB <= scratch_bytes(tmp_path) < 7 * MB
+    del spilled
+    assert not any(tmp_path.iterdir())
+    with (tmp_path / f"killed{CLAIM_SUFFIX}").open("wb") as file:
+        file.truncate(GB)
+    assert scratch_bytes(tmp_path) == 0
 
 
-def test_memtable_fits_in_the_reserve(tmp_path, monkeypatch):
-    assert memtable_bytes(tmp_path) == reserved_bytes(disk_usage(tmp_path)[1])
-    for blocks, expected in ((60_000, 6_144_000), (1 << 30, MAX_RESERVED_BYTES), (0, MAX_RESERVED_BYTES)):
-        disk = SimpleNamespace(f_bavail=blocks, f_blocks=blocks, f_frsize=1024)
-        monkeypatch.setattr("os.statvfs", lambda folder, disk=disk: disk)
-        assert memtable_bytes(tmp_path) == expected
+@pytest.mark.parametrize(("size", "expected"), [(60 * MB, 6 * MB), (GB, MAX_RESERVED_BYTES), (0, MAX_RESERVED_BYTES)])
+def test_memtable_fits_in_the_reserve(size, expected):
+    assert Space(size, size).memtable_bytes == expected
 
 
-def test_unwritten_data_counts_as_used_and_deletions_leave_half_of_the_reserve():
-    world = World()
-    world.free, world.engine.memtable_bytes, world.store.queued_bytes = 50_000_000, 6_000_000, 5_000_000
-    world.engine.on_growth()
-    assert world.shortage and world.level is Shortage.REFUSES_GROWTH
-    world.tick(30_000_000)
-    assert world.level is Shortage.REFUSES_ROWS
-
-
-def test_leader_refuses_writes_that_need_a_member_with_a_full_disk():
-    world = World()
-    world.space.full_quorum = lambda: ["b", "c"]
-    world.space.measure_soon()
-    assert world.shortage.startswith("The disk of b and c is full") and not world.space.is_short
-    world.space.full_quorum = tuple
-    world.tick(200_000_000)
-    assert world.shortage == ""
-
-
-def test_segment_that_is_long_for_its_disk_ends_once():
-    world = World(log_bytes=0)
-    world.store.segments[-1].end = 30_000_000
-    for calls in (["roll"], []):
-        world.tick(100_000_000)
-        assert world.calls == calls
-
-
-def test_chain_of_compactions_is_paused_between_two_ticks():
-    """A checkpoint links their input, so they take 200 MB a second and free nothing."""
-    world = World()
-    engine = world.engine
-    engine.sizes = lambda: {"running_compactions": 1}
-    engine.room_bytes = lambda: world.free - reserved_bytes(DISK)
-    engine.fit_compactions = lambda: setattr(engine, "starts_compactions", engine.room_bytes() > 6_000_000)
-    world.tick(100_000_000)
-    for _ in range(999):
-        world.free -= 200_000 * engine.starts_compactions
-        world.clock.advance(0.001)
-    assert 0 < engine.room_bytes() <= 6_000_000
-    world.tick(2 << 30)
-    assert not world.clock.getDelayedCalls()
-
-
-@pytest.mark.parametrize(("free", "waited_s"), [(0, 0), (100_000_000, 10)])
-def test_writes_wait_for_the_engine_only_if_the_space_is_back(free, waited_s):
-    world = World()
-    world.error = NoSpace("No space left on device")
-    for second in range(waited_s + 1):
-        with pytest.raises(Overloaded):
-            world.machine.apply([])
-        world.tick(free)
-        assert (("give up", 3) in world.calls) == (second == waited_s)
+def test_disk_that_reports_no_size_is_never_short(tmp_path):
+    assert World(tmp_path, 0).issues(0) == [] and Space(0, 0).spare_bytes > 1000 * GB

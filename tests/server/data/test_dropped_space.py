@@ -7,6 +7,7 @@ import pytest
 from twisted.internet.defer import execute
 
 from rewinddb.model.effect import Kind
+from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.data.dropped_space import DELAY_S, INTERVAL_S, RETRY_S, DroppedSpaceCollector
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -28,6 +29,7 @@ class Server:
             self.machine,
             lambda: self.now_s,
             self.in_thread,
+            Disk(directory, lambda path: Space(self.room_bytes, 1 << 41)),
             lambda: self.is_short,
             is_cluster_short=lambda: self.is_cluster_short,
         )

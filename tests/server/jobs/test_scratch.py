@@ -9,7 +9,7 @@ import pytest
 from rewinddb.model.errors import NoScratchSpace
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe, run_handler
-from rewinddb.server.jobs.scratch import SCRATCH_DIR, has_room, usage_without_scratch
+from rewinddb.server.jobs.scratch import has_room
 from tests.disk_kit import leave_free_bytes, leave_spare_bytes
 
 
@@ -43,12 +43,3 @@ def test_worker_is_stopped_for_its_own_files_only(tmp_path, monkeypatch):
     leave_free_bytes(monkeypatch, 1_000_000)
     with pytest.raises(NoScratchSpace, match=r"needs about 4\.1 MB"):
         run()
-
-
-@pytest.mark.parametrize(("free_bytes", "expected"), [(90_000_000, 90_409_600), (70_000_000, 70_000_000)])
-def test_history_is_not_deleted_for_scratch_files(tmp_path, monkeypatch, free_bytes, expected):
-    (scratch := tmp_path / SCRATCH_DIR).mkdir()
-    (scratch / "own").write_bytes(bytes(409_600))
-    os.utime(scratch, (0, 0))
-    leave_free_bytes(monkeypatch, free_bytes)
-    assert usage_without_scratch(tmp_path, 10**9)[0] == expected

@@ -41,6 +41,7 @@ from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import CLUSTER, History
 from tests.backup.vault_kit import OfflineVault, flip_last_byte, replace_stored
+from tests.disk_kit import leave_free_bytes
 
 
 def nothing(*_):
@@ -184,9 +185,7 @@ def test_gap_in_the_log_is_reported(vault, tmp_path):
 
 @pytest.mark.slow
 def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
-    import shutil
-
-    monkeypatch.setattr(shutil, "disk_usage", lambda offset: shutil._ntuple_diskusage(1, 1, 1000))
+    leave_free_bytes(monkeypatch, 1000)
     with pytest.raises(DiskFull, match="free"):
         drill(vault, tmp_path / "scratch", nothing)
 

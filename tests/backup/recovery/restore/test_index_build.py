@@ -5,7 +5,6 @@ import tempfile
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 
 import orjson
 import pytest
@@ -28,6 +27,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.rocks_options import SLOWDOWN_FILES
 from rewinddb.storage.sindex import LONG_KEYS
 from rewinddb.storage.sindex_bulk import BulkIndexBuild
+from tests.disk_kit import leave_free_bytes
 from tests.example_counts import examples
 from tests.storage.storage_log import NEW_DATABASE, SMALL, AppliedLog, new_table
 
@@ -288,11 +288,11 @@ def test_unusable_scratch_directory_is_reported_and_nothing_is_ready(tmp_path):
 @pytest.mark.slow
 def test_build_stops_before_the_disk_is_full(tmp_path, monkeypatch):
     open_log(tmp_path / "rows", *numbered_rows(100)).machine.close()
-    monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=5000))
+    leave_free_bytes(monkeypatch, 5000)
     with pytest.raises(NoSpace, match="of disk space are left"):
         build_indexes(tmp_path / "rows", ignore)
     assert [path.name for path in tmp_path.iterdir()] == ["rows"]
-    monkeypatch.setattr(shutil, "disk_usage", lambda path: SimpleNamespace(free=500_000))
+    leave_free_bytes(monkeypatch, 5_000_000)
     assert build_indexes(tmp_path / "rows", ignore) == len(INDEXES)
 
 

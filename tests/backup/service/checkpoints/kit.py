@@ -15,6 +15,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot
 from rewinddb.model.effect import PUT_ROW, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.host.log_time import newest_timestamp_ms
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
@@ -66,7 +67,7 @@ class CheckpointServer:
             store=self.store,
             clocks=clocks,
             limits=limits,
-            disk=lambda: (self.free_bytes, self.disk_bytes),
+            disk=Disk(self.path, lambda path: Space(self.free_bytes, self.disk_bytes), clocks.seconds),
             in_thread=lambda call, *arguments: self.in_thread(call, *arguments),
         )
 

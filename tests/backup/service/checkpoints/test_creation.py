@@ -8,6 +8,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import create_checkpoint_mana
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState
+from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
@@ -24,6 +25,7 @@ def test_new_server_window_starts_at_creation(tmp_path):
     checkpoints = create_checkpoint_manager(
         settings,
         data=data,
+        disk=Disk(data.path),
         directory=folder,
         machine=Machine(MemoryEngine()),
         store=store,

@@ -232,10 +232,10 @@ def test_reclaim_deletes_locked_checkpoint(server):
     [checkpoint] = server.folder.checkpoints()
     reading = lock_checkpoint(server.folder.path / checkpoint.name)
     assert server.checkpoints.generation == 0
-    assert server.checkpoints.reclaim() and server.checkpoints.generation == 1
+    assert server.checkpoints.reclaim(None) and server.checkpoints.generation == 1
     os.close(reading)
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
-    assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim()
+    assert server.checkpoints.has_just_freed_space and not server.checkpoints.reclaim(None)
 
 
 def test_excess_log_is_deleted_while_checkpoint_is_in_progress(server):

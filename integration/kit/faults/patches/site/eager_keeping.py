@@ -8,7 +8,7 @@ from pathlib import Path
 
 
 def release_on_request(module):
-    plain_period, plain_tick = module.KeptTables._own_period_ms, module.KeptTables.tick
+    plain_keeping, plain_tick = module.KeptTables._own_keeping, module.KeptTables.tick
 
     def request():
         if "--data-dir" not in sys.orig_argv:
@@ -22,7 +22,7 @@ def release_on_request(module):
             file.unlink()
         plain_tick(self)
 
-    module.KeptTables._own_period_ms = lambda self: 0 if request() else plain_period(self)
+    module.KeptTables._own_keeping = lambda self: module.Keeping(0, "was asked") if request() else plain_keeping(self)
     module.KeptTables.tick = tick
 
 
