@@ -198,14 +198,16 @@ def _restore_into_server(
 
 
 def _format_method(row: Row, verb: str) -> list[str]:
-    """Says which tables an undrop takes from the server's storage, and which it copies from the history."""
-    revived, is_undrop = row.get("revived", []), row["to"].startswith("before-drop:") and "into" not in row
-    if not revived:
+    """Says which tables a restore takes from the server's storage, and which it copies from the history."""
+    revived, unchanged = row.get("revived", []), row.get("unchanged", [])
+    if not revived and not unchanged:
+        is_undrop = row["to"].startswith("before-drop:") and "into" not in row
         return [f"The rows {verb} copied from the history."] if is_undrop else []
-    others = (
-        f" Those of the other tables {verb} copied from the history." if len(revived) < len(row["restored"]) else ""
-    )
-    return [f"No rows of {', '.join(revived)} {verb} copied, because the server has kept them.{others}"]
+    reasons = (revived, "the server has kept them"), (unchanged, "they have not changed since the target")
+    sentences = [f"No rows of {', '.join(names)} {verb} copied, because {why}." for names, why in reasons if names]
+    if len(revived) + len(unchanged) < len(row["restored"]):
+        sentences.append(f"Those of the other tables {verb} copied from the history.")
+    return [" ".join(sentences)]
 
 
 def _format_preview(effect: Row, keys: list[Any] | None) -> list[str]:

@@ -188,6 +188,8 @@ class Machine:
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
         self._events: deque[tuple[int, Callable[[], None]]] = deque()  # (log index, its report to listeners)
         self._staged_index = engine.applied_index
+        self.unknown_index = engine.applied_index + 1  # the engine may already hold a part of that entry
+        self._written_before_drop: dict[int, int] = {}  # the `written_index` of tables that are or were kept
         self.replaced.restart(engine.applied_index + 1)
 
     def switch(self, engine: Engine, state: StoredState | None = None) -> Engine:
@@ -378,7 +380,7 @@ class Machine:
                     self.replaced.note(log_index, table_id, primary_key, old)
                 continue
             rows[key] = new
-            table.is_written = True
+            table.written_index = log_index
             if old is None:
                 self._counts[table_id] = self._counts.get(table_id, 0) + 1
                 self._touched.add(table_id)
@@ -412,6 +414,7 @@ class Machine:
             return False
         if self._staged.rows or self._staged.ranges:
             self._seal(log_index - 1)
+        table.appended_index = log_index
         step = max(1, min(PART_ROWS, PART_BYTES * len(rows) // max(1, sum(map(len, rows)))))
         for at in range(0, len(keys), step):
             names = [prefix + key for key in keys[at : at + step]]
@@ -424,7 +427,13 @@ class Machine:
 
     def has_only_packed_rows(self, table_id: int) -> bool:
         """Whether a table that a running restore has created exists, and no query has changed its rows."""
-        return table_id in self._tables and not self._tables[table_id].is_written
+        return table_id in self._tables and not self._tables[table_id].written_index
+
+    def written_index(self, table_id: int) -> int:
+        """No later entry has changed a row of this live or kept table. It is exact if it exceeds `unknown_index`."""
+        table = self._tables.get(table_id)
+        indexes = (table.written_index, table.appended_index) if table else ()
+        return max(self.unknown_index, self._written_before_drop.get(table_id, 0), *indexes)
 
     def _is_range_empty(self, first: bytes, last: bytes) -> bool:
         """Whether neither the engine nor the staged changes have a key in [first, last]."""
@@ -555,6 +564,7 @@ class Machine:
     def skip_to(self, log_index: int) -> None:
         """Counts the entries up to this one as applied."""
         self._staged_index = max(self._staged_index, log_index)
+        self.unknown_index = max(self.unknown_index, log_index)
 
     # --- the catalog
 
@@ -627,6 +637,7 @@ class Machine:
                 self._tables[effect[1]].remove(sindex := self._detach_sindex(effect[2]))
                 self.dropped[sindex.prefix] = self._counts.get(sindex.table_id, 0)
             elif kind == Kind.KEEP_TABLE:
+                self._written_before_drop[effect[1]] = self.written_index(effect[1])
                 self._detach_table(self.catalog.tables[effect[1]])
             elif kind == Kind.REVIVE_TABLE:
                 self._attach_table(self.catalog.kept[effect[1]].table)
@@ -644,6 +655,7 @@ class Machine:
         """Forgets a live or kept table, whose rows are being deleted."""
         if table.table_id in self._tables:
             self._detach_table(table)
+        self._written_before_drop.pop(table.table_id, None)
         rows = self.dropped[table_prefix(table.table_id)] = self._counts.pop(table.table_id, 0)
         for index in table.indexes.values():
             self.dropped[sindex_prefix(index.index_id)] = rows

@@ -197,12 +197,13 @@ def has_omitted_rows(index: Index, marker: bytes | None) -> bool:
 class IndexedTable:
     """A table and its secondary indexes, as needed on the write path."""
 
-    __slots__ = ("_decode", "_differing", "is_written", "prefix", "sindexes")
+    __slots__ = ("_decode", "_differing", "appended_index", "prefix", "sindexes", "written_index")
 
     def __init__(self, table_id: int) -> None:
         self.prefix = table_prefix(table_id)
         self.sindexes: list[Sindex] = []
-        self.is_written = False  # since it was loaded, other than by appending packed rows
+        self.written_index = 0  # the last entry that changed a row since it was loaded,
+        self.appended_index = 0  # and the last one that only appended packed rows
         self._differing: FieldComparer | None = None  # compares the fields of all indexes, if they are known
         self._decode: Decode | None = None  # reads the fields of all indexes
 

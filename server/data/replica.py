@@ -479,10 +479,13 @@ class Replica:
             raise not_leader_error()
         self._close_batch()
 
-    def change_catalog(self, change: CatalogChange, query: WritingQuery | None = None) -> Any:
+    def change_catalog(
+        self, change: CatalogChange, query: WritingQuery | None = None, last_check: Callable[[], None] | None = None
+    ) -> Any:
         """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied.
 
         `change` may yield. It is refused if another leader could have changed the catalog meanwhile.
+        `last_check` may refuse it by raising. No write can come between that call and the entry.
         """
         lifted: list[str] = []
         created_ms = self._now_ms() if isinstance(query, ClientQuery) else None
@@ -505,6 +508,8 @@ class Replica:
             effects = with_permission_effects(self.catalog, effects, maybe_yield)
             effects = with_provenance_effects(self.catalog, effects, maybe_yield, created_ms)
             effects = self.keep_dropped_tables(effects, maybe_yield)
+            if last_check is not None:
+                last_check()
             drop = self.destructive.count_drops(query, effects)
             position = self._propose(effects, query, are_rows=False)
             if drop is not None:

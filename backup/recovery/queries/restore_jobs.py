@@ -40,6 +40,7 @@ from rewinddb.backup.recovery.reading.target_scan import (
     documents_at,
     scan_to_target,
     select_tables,
+    unwritten_tables,
 )
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedTable
@@ -80,7 +81,7 @@ SMALLER_RESTORE: Final = (
 class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort.
 
-    `kept` has those of the request's `kept` tables that are selected, and that the entry after the target dropped.
+    `stored` has those of the request's `stored` tables that are selected, and were not written after the target.
     """
 
     plan: dict[str, Any]
@@ -88,7 +89,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     tables: list[PastTable]
     warnings: list[str] = []
     unproved: dict[int, Verdict] | UnsetType = UNSET
-    kept: list[int] = []
+    stored: list[int] = []
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -137,7 +138,9 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     Attributes:
         names: "db" and "db.table" names; empty for everything.
         skipped: tables among them whose rows are not needed.
-        kept: table ID -> the log index of its drop. The server has these tables' rows as of the entry before that.
+        stored: the server's `Machine.written_index` by table ID, for the tables whose rows it could use instead.
+        unknown_index: up to this entry, only the log shows which tables were written.
+        built: the IDs of tables that an earlier attempt has copied.
         image, history: see `plan_from_vault`.
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
@@ -148,7 +151,9 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     to: str
     names: list[str] = []
     skipped: list[str] = []
-    kept: dict[int, int] = {}
+    stored: dict[int, int] = {}
+    unknown_index: int = 0
+    built: list[int] = []
     image: str | None = None
     history: str | None = None
     keys: list[Any] | None = None
@@ -172,7 +177,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         tables = [table for table in tables if str(scan.table_name(table)) not in request.skipped]
         verdicts = judge_tables(source, scan, tables)
         notices = [notice for verdict in verdicts.values() for notice in verdict.notices()]
-        kept = [table.table_id for table in tables if request.kept.get(table.table_id) == state.log_index + 1]
+        stored = _unchanged_tables(request, planned, source, [table.table_id for table in tables], state.log_index)
         pipe.send(
             TablesFound(
                 plan=planned.as_plain(),
@@ -185,7 +190,7 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
                     *_earlier_drops(request, planned, scan),
                 ],
                 unproved={key: verdict for key, verdict in verdicts.items() if verdict.gap} or UNSET,
-                kept=kept,
+                stored=sorted(stored),
             )
         )
         gaps = sorted((one.gap for one in verdicts.values() if one.gap is not None), key=lambda gap: gap["table"])
@@ -200,7 +205,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, table_ids))
         if request.keys is not None or request.scratch is None or (request.is_dry_run and not must_count):
             return read
-        if not request.is_dry_run and not (tables := [table for table in tables if table.table_id not in kept]):
+        omitted = stored.union(request.built)
+        if not request.is_dry_run and not (tables := [table for table in tables if table.table_id not in omitted]):
             return read
         staging = EntryStaging(source)
         total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
@@ -218,6 +224,22 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             staged = staging.stage(tables, request.scratch / "entries", lambda *_: pipe.send(Heartbeat()))
             pipe.send(EntriesStaged(staged, staging.warnings))
     return read
+
+
+def _unchanged_tables(
+    request: ReadTables, planned: RestorePlan, source: RestoreSource, table_ids: Sequence[int], target: int
+) -> set[int]:
+    """Returns the tables whose rows on the server are those that a copy would get."""
+    local = request.source.log
+    # Between the history of a predecessor and the present lies a recovery, which may have changed rows without a log.
+    if local is None or not (source.is_trusted or source.plan.image.cluster_id == local.cluster_id):
+        return set()
+    last_index = max(target, request.unknown_index)
+    found = {one for one in table_ids if one in request.stored and request.stored[one] <= last_index}
+    if planned.known.has_other_erasures(local.erasures, found):
+        found = {one for one in found if not planned.known.has_other_erasures(local.erasures, [one])}
+    unknown = {one for one in found if request.stored[one] > target}
+    return found - unknown | (unwritten_tables(source.log, unknown, target + 1, last_index) if unknown else set())
 
 
 def _earlier_drops(request: ReadTables, planned: RestorePlan, scan: TargetScan) -> Iterator[str]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -16,11 +17,12 @@ from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import payload_row_changes, written_tables
+from rewinddb.model.effect import decode_stored, payload_row_changes, written_tables
 from rewinddb.model.effect_types import DropTable, ReviveTable
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.provenance import TABLE_RECORDS
@@ -142,6 +144,24 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
         return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows, revived)
+
+
+def unwritten_tables(log: Log, table_ids: Collection[int], first: int, last: int) -> set[int]:
+    """Returns the tables that none of these entries writes. Returns none if the log lacks an entry."""
+    left = set(table_ids)
+
+    def needs(run: KeyFilter) -> bool:
+        left.difference_update(table_id for table_id, log_index in run.tables.items() if log_index >= first)
+        return False
+
+    if log.ranges.gaps(first, last):
+        return set()
+    with rejecting_malformed_effects(), closing(log.read(first, last, only=RowFilter(needs))) as entries:
+        for entry in entries:
+            left.difference_update(written_tables(decode_stored(entry.payload)[1]) if entry.payload else ())
+            if not left:
+                break
+    return left
 
 
 def select_tables(scan: TargetScan, requested: Collection[TableName]) -> list[Table]:

@@ -369,7 +369,9 @@ class CheckpointManager:
         elif self._is_due(now_s):
             self._taken_s = now_s
             self._taking.start(self._attempt, self._take)
-        elif now_s - self._measured_s >= (LOW_MEASURE_INTERVAL_S if is_low else MEASURE_INTERVAL_S):
+        elif now_s - self._measured_s >= (
+            LOW_MEASURE_INTERVAL_S if is_low and self._has_files() else MEASURE_INTERVAL_S
+        ):
             self._start_pruning()
 
     def _report_size(self) -> None:

@@ -71,7 +71,8 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
         into: the URL of the proxied cluster, if tables are restored there.
         effects: the outcome of a dry run, or what is written to that cluster.
         opened: see `grants.exposure_warnings`.
-        revived: those of the `restored` tables whose rows were still stored, so that none were copied.
+        revived: those of the `restored` tables that were kept, so that no rows were copied.
+        unchanged: those that nothing had changed since the target, and that stayed in place.
         not_there: the `keys` that had no document at the target.
     """
 
@@ -94,6 +95,7 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     plan: dict[str, Any] | None = None
     restored: list[str] = []
     revived: list[str] | UnsetType = UNSET
+    unchanged: list[str] | UnsetType = UNSET
     moment: str | UnsetType | None = UNSET
     warnings: list[str] | UnsetType = UNSET
     not_in_step: list[GapReport] | UnsetType = UNSET

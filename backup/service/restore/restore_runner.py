@@ -3,7 +3,7 @@
     request ──► history_reader chooses a source ──► a worker reads the rows ──► row_receiver ──► writing
 
 The first source that has all the data is used. Nothing is written until the whole request has been validated, and the
-rows from a source that fails midway are dropped before the next is tried. `revival` names the tables whose rows are
+rows from a source that fails midway are dropped before the next is tried. `reuse` names the tables whose rows are
 still stored, and need not be read at all.
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import logging
 import secrets
-from collections.abc import Callable, Collection, Mapping, Sequence, Set
+from collections.abc import Callable, Sequence, Set
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -43,16 +43,16 @@ from rewinddb.backup.service.restore.request import (
     restore_origin,
     validate_tables,
 )
-from rewinddb.backup.service.restore.revival import (
+from rewinddb.backup.service.restore.reuse import (
     MustCopy,
-    check_revivals,
+    StoredTables,
     find_without_history,
     renaming_notices,
-    revivable_tables,
     stored_table_hints,
 )
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import (
+    ScratchTables,
     TableRestore,
     constraint_warnings,
     place_tables,
@@ -80,6 +80,7 @@ from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.table_sizes import estimate_row_bytes
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -103,6 +104,7 @@ class RestoreRunner:
         self._data = ports.data
         self._documents = documents
         self._tables: TableRestore | None = None  # the restore in progress
+        self._scratch: ScratchTables | None = None  # its tables
         self._staged = NOTHING_STAGED  # by its worker
         self._has_cleaned_up = False
 
@@ -110,15 +112,21 @@ class RestoreRunner:
         """Runs a restore and returns its final document."""
         scratch = self._ports.history.scratch_dir / f"restore-{secrets.token_hex(6)}"
         scratch.parent.mkdir(parents=True, exist_ok=True)
-        copied: set[int] = set()  # the kept tables that have turned out not to be revivable
-        while True:
-            try:
-                return await self._restore(job, scratch, copied)
-            except MustCopy as error:
-                log.info("%s They are copied from the history.", error.message)
-                copied.add(error.table_id)
-            finally:
-                await self._ports.in_thread(remove_tree, scratch)
+        copied: set[int] = set()  # the stored tables that have turned out not to be usable
+        self._scratch = built = ScratchTables()
+        try:
+            while True:
+                try:
+                    return await self._restore(job, scratch, built, copied)
+                except MustCopy as error:
+                    log.info("%s The rows are copied from the history.", error.message)
+                    copied |= error.table_ids
+                finally:
+                    await self._ports.in_thread(remove_tree, scratch)
+        finally:
+            self._scratch = None
+            if built.uuid in self._data.catalog.databases_by_uuid:  # an attempt has failed before it wrote
+                await self._ports.fibers.run_task(partial(built.drop, self._data, WritingQuery("", "", CLEANUP_QUERY)))
 
     def staged_entries(self) -> list[StagedTable]:
         """The index entries that the restore in progress can reuse, under the IDs of its new tables."""
@@ -141,7 +149,9 @@ class RestoreRunner:
 
     # -- one restore
 
-    async def _restore(self, job: Job[RestoreJob], scratch: Path, copied: Set[int], replans: int = 0) -> RestoreJob:
+    async def _restore(
+        self, job: Job[RestoreJob], scratch: Path, built: ScratchTables, copied: Set[int], replans: int = 0
+    ) -> RestoreJob:
         """Tries each source in turn until one succeeds."""
         history = self._ports.history
         warnings: list[str] = []
@@ -149,9 +159,8 @@ class RestoreRunner:
         async def from_source(name: str, source: HistorySource) -> _Attempt:
             job.check_cancelled()
             job.row = replace(job.row, phase=f"reading from {name}")
-            return await self._from_source(
-                job, scratch, source, warnings, revivable_tables(job.row, self._machine, copied)
-            )
+            stored = StoredTables.usable_by(job.row, self._machine, self._is_damaged, copied)
+            return await self._from_source(job, scratch, source, warnings, stored, built)
 
         def warn(name: str, error: WorkerFailed) -> None:
             warnings.append(f"{name} could not be used: {error.message}")
@@ -164,7 +173,7 @@ class RestoreRunner:
                 raise RewindError(job.cancelled or str(error)) from error
             catalog = self._data.catalog
             if (kept := find_without_history(job.row, catalog)) and kept.table.table_id not in copied:
-                return await self._revive_without_history(job, kept)
+                return await self._revive_without_history(job, kept, built)
             raise RewindError(" ".join([str(error), *stored_table_hints(job.row, catalog, copied)])) from error
         if row.keys is not None:
             if preview_documents(self._data, targets[0], read.documents).changed:
@@ -178,7 +187,7 @@ class RestoreRunner:
             except WorkerFailed:
                 if not history.is_stale(source) or replans == MAX_REPLANS:
                     raise
-                return await self._restore(job, scratch, copied, replans + 1)  # `latest` now means a later entry
+                return await self._restore(job, scratch, built, copied, replans + 1)  # `latest` is now a later entry
         else:
             row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)
@@ -189,14 +198,15 @@ class RestoreRunner:
         scratch: Path,
         source: HistorySource,
         warnings: Sequence[str],
-        revivable: Mapping[int, KeptTable],
+        stored: StoredTables,
+        built: ScratchTables,
     ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
         catalog, maybe_yield = ports.data.catalog, ports.fibers.maybe_yield
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
-        request = _read_request(row, source, scratch, revivable)
+        request = _read_request(row, source, scratch, stored, built)
         progress = _RestoreProgress(job)
         self._staged = NOTHING_STAGED
 
@@ -211,8 +221,8 @@ class RestoreRunner:
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
-            tables, revived = None, {table_id: revivable[table_id] for table_id in found.kept}
-            check_revivals(catalog, targets, revived, is_damaged=self._is_damaged())
+            tables, stored = None, stored.only(found.stored)
+            await self._in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
             if row.keys is None:
                 _require_proved(found, [one for one in targets if find_table(catalog, one.name)])
             if writes_tables:
@@ -223,8 +233,8 @@ class RestoreRunner:
                     ports.data,
                     ports.fibers,
                     targets=targets,
-                    revived=revived,
-                    is_damaged=self._is_damaged,
+                    stored=stored,
+                    scratch=built,
                     take=receiver.next_chunk,
                     job=job,
                     on_rows=progress.wrote,
@@ -233,7 +243,7 @@ class RestoreRunner:
                 )
                 rows, size = await receiver.write(tables.write)
                 row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
-            row = self._with_revived(row, revived.values())
+            row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
             read = await receiver.result()
             notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None)
             row = replace(
@@ -265,27 +275,31 @@ class RestoreRunner:
         if isinstance(engine := self._machine.engine, RocksEngine):
             engine.check_bulk_write_room()
 
-    def _with_revived(self, row: RestoreJob, revived: Collection[KeptTable]) -> RestoreJob:
-        """Adds the revived tables to a job's report."""
-        rows = sum(self._machine.store.stored_count(kept.table.table_id) for kept in revived)
-        size = sum(kept.row_bytes for kept in revived)
-        names = [kept.name for kept in revived]
-        return replace(row, rows=row.rows + rows, bytes=row.bytes + size, revived=names or UNSET)
+    def _with_stored(self, row: RestoreJob, targets: Sequence[TableToRestore], stored: StoredTables) -> RestoreJob:
+        """Adds the tables that are not copied to a job's report. Must run in a fiber."""
+        machine, rows, size, revived, unchanged = self._machine, row.rows, row.bytes, list[str](), list[str]()
+        for target in paced(targets, self._ports.fibers.maybe_yield):
+            if (table_id := target.source.table_id) in stored.written:
+                kept, count = stored.kept.get(table_id), machine.store.stored_count(table_id)
+                rows += count
+                size += estimate_row_bytes(machine.engine, table_id, count) if kept is None else kept.row_bytes
+                (unchanged if kept is None else revived).append(str(target.name))
+        return replace(row, rows=rows, bytes=size, revived=revived or UNSET, unchanged=unchanged or UNSET)
 
-    async def _revive_without_history(self, job: Job[RestoreJob], kept: KeptTable) -> RestoreJob:
+    async def _revive_without_history(self, job: Job[RestoreJob], kept: KeptTable, built: ScratchTables) -> RestoreJob:
         """Undrops one table by its record in the catalog, as on a leader that has joined after the drop."""
         data, fibers = self._data, self._ports.fibers
         targets = validate_tables(job.row, [PastTable.of(data.catalog, kept.table)], data.catalog)
+        stored = StoredTables.usable_by(job.row, self._machine, self._is_damaged, ()).only([kept.table.table_id])
+        stored.check(data.catalog, targets)
         row = replace(
-            self._with_revived(replace(job.row, rows=0, bytes=0), [kept]),
+            await self._in_fiber(partial(self._with_stored, replace(job.row, rows=0, bytes=0), targets, stored)),
             log_index=kept.log_index - 1,
             moment=format_time(kept.time_ms),
             restored=[kept.name],
             warnings=list(constraint_warnings(data.catalog, targets, are_keys=False)),
             phase=None,
         )
-        revived = {kept.table.table_id: kept}
-        check_revivals(data.catalog, targets, revived, is_damaged=self._is_damaged())
         if row.dry_run:
             await self._in_fiber(partial(self._check_writable, targets))
             effects, opened = (
@@ -297,8 +311,8 @@ class RestoreRunner:
             data,
             fibers,
             targets=targets,
-            revived=revived,
-            is_damaged=self._is_damaged,
+            stored=stored,
+            scratch=built,
             take=lambda: None,
             job=job,
             on_rows=lambda rows, size: None,
@@ -365,7 +379,7 @@ class RestoreRunner:
     # -- crash cleanup
 
     def _leftovers(self, catalog: Catalog) -> list[Database]:
-        mine = None if self._tables is None else self._tables.scratch_uuid
+        mine = None if self._scratch is None else self._scratch.uuid
         return [database for database in scratch_databases(catalog) if database.uuid != mine]
 
     def _cleanup_effects(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
@@ -475,13 +489,17 @@ def describe_restore(job: RestoreJob) -> LogEvent:
 
 
 def _read_request(
-    row: RestoreJob, source: HistorySource, scratch: Path, revivable: Mapping[int, KeptTable]
+    row: RestoreJob, source: HistorySource, scratch: Path, stored: StoredTables, built: ScratchTables
 ) -> ReadTables:
+    # The tables of an earlier attempt, or of the proxied cluster, must not be joined by those of a later `latest`.
+    log_index = row.log_index if row.into else built.log_index if built.ids else None
     return ReadTables(
         source=source,
-        to=f"index:{row.log_index}" if row.into and not row.to.startswith("image:") else row.to,
+        to=row.to if log_index is None or row.to.startswith("image:") else f"index:{log_index}",
         skipped=row.remote_tables,
-        kept={table_id: kept.log_index for table_id, kept in revivable.items()},
+        stored=dict(stored.written),
+        unknown_index=stored.machine.unknown_index,
+        built=list(built.ids),
         names=[*row.databases, *row.tables],
         image=row.image,
         history=row.history,

@@ -2,7 +2,8 @@
 
     restoring_<id>   tables, rows, indexes   ──one entry──►   final names, write hooks
 
-A kept table (`revival`) skips the first step: that one entry revives it in the scratch database, and moves it on.
+A stored table that has not changed (`reuse`) skips the first step. That one entry leaves a live one where it is. It
+revives a kept one in the scratch database, and moves it on.
 
 Invariant: all tables get their names at one log index, after they are complete, and the same entry reports the job as
 successful. A restore that fails or is cancelled leaves nothing, and the next leader drops what a crash left.
@@ -11,19 +12,19 @@ successful. A restore that fails or is cancelled leaves nothing, and the next le
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from statistics import fmean
-from types import MappingProxyType
-from typing import Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
 from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
 from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
-from rewinddb.backup.service.restore.revival import check_revivals
-from rewinddb.model.catalog import Catalog, KeptTable, Table
+from rewinddb.backup.service.restore.reuse import MustCopy, StoredTables
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, CreateIndex, DropDatabase, DropTable
@@ -35,8 +36,14 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.provenance import revival_effect
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
-from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
-from rewinddb.reql.context.env import Data
+from rewinddb.model.table_definition import (
+    TableDefinition,
+    expiring_notice,
+    lifted_notice,
+    pause_effects,
+    paused_notice,
+)
+from rewinddb.reql.context.env import CatalogChange, Data
 from rewinddb.reql.context.historical_permissions import HistoricalTable
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
@@ -72,16 +79,47 @@ class PipelinedData(Data, Protocol):
     def writing(
         self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None
     ) -> GatedBatch: ...
+    def change_catalog(
+        self, change: CatalogChange, query: WritingQuery, last_check: Callable[[], None] | None = None
+    ) -> Any: ...
     def previewing(self, table_id: int) -> PreviewBatch: ...
     def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
+@dataclass(slots=True)
+class ScratchTables:
+    """The tables that a restore has copied so far. They outlast an attempt that ends with MustCopy.
+
+    Attributes:
+        uuid: that of the scratch database.
+        ids: table ID in the source -> new table ID.
+        log_index: of the state that they have, once they are complete.
+    """
+
+    uuid: str = field(default_factory=lambda: SCRATCH_UUID + str(uuid4())[len(SCRATCH_UUID) :])
+    ids: dict[int, int] = field(default_factory=dict)
+    log_index: int | None = None
+    rows: int = 0
+    size: int = 0
+
+    def drop(self, data: Data, query: WritingQuery) -> None:
+        """Must run in a fiber."""
+
+        def change(catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+            database = catalog.databases_by_uuid.get(uuid)
+            return ([] if database is None else drop_effects(database)), None
+
+        uuid, fresh = self.uuid, ScratchTables()
+        self.uuid, self.ids, self.log_index, self.rows, self.size = fresh.uuid, {}, None, 0, 0
+        with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
+            data.change_catalog(change, query)
+
+
 class TableRestore:
-    """One restore of tables. Must run in a fiber.
+    """One attempt to restore tables. Must run in a fiber.
 
     Args:
-        revived: the kept tables among the targets, by ID. `take` yields no rows of these.
-        is_damaged: whether this server has found damage in its rows.
+        stored: the targets that need no copy. `take` yields no rows of these, nor of those that are in `scratch`.
         take: waits for the next chunk; returns None at the end.
         check_room: raises Overloaded while more rows would slow down the writes of other tables.
         on_rows: called with the total rows and bytes written.
@@ -94,8 +132,8 @@ class TableRestore:
         fibers: Fibers,
         *,
         targets: Sequence[TableToRestore],
-        revived: Mapping[int, KeptTable] = MappingProxyType({}),
-        is_damaged: Callable[[], bool],
+        stored: StoredTables,
+        scratch: ScratchTables,
         take: Callable[[], ReceivedChunk | None],
         job: Job[RestoreJob],
         on_rows: Callable[[int, int], None],
@@ -106,67 +144,76 @@ class TableRestore:
         self._data = data
         self._fibers = fibers
         self._targets = targets
-        self._revived = revived
-        self._is_damaged = is_damaged
-        self._copied = [target for target in targets if target.source.table_id not in revived]
+        self._stored = stored
+        self._scratch = scratch
+        self._copied = [target for target in targets if target.source.table_id not in stored.written]
+        self._missing = [target for target in self._copied if target.source.table_id not in scratch.ids]
         self._take = take
         self._job = job
         self._on_rows = on_rows
-        self.scratch_uuid = SCRATCH_UUID + str(uuid4())[len(SCRATCH_UUID) :]
         self._query = query
-        self._ids: dict[int, int] = {}  # table ID in the source -> new table ID
         self._sindexes: list[int] = []
 
     def write(self) -> tuple[int, int]:
-        """Builds the tables in the scratch database, and returns (rows, bytes)."""
-        self._data.change_catalog(self._begin, self._query)
+        """Builds the missing tables in the scratch database, and returns the (rows, bytes) of all that are there."""
+        scratch = self._scratch
+        scratch.ids |= self._data.change_catalog(self._begin, self._query)
         with self._dropping_on_failure():
-            written = self._write_rows()
+            rows, size = self._write_rows()
             self._job.row = replace(self._job.row, phase="indexes")
             self._build_indexes()
-        return written
+        scratch.rows, scratch.size = scratch.rows + rows, scratch.size + size
+        return scratch.rows, scratch.size
 
     def new_id(self, source_id: int) -> int:
         """The ID that `write` has given to a table of the source."""
-        return self._ids[source_id]
+        return self._scratch.ids[source_id]
 
     def publish(self, row: RestoreJob) -> RestoreJob:
         """Gives the tables their names, and commits `row` as the job's outcome. Returns it with `opened` set."""
+        data, self._scratch.log_index = self._data, row.log_index
         with self._dropping_on_failure():
-            published: RestoreJob = self._data.change_catalog(partial(self._finish, row), self._query)
+            published: RestoreJob = data.change_catalog(
+                partial(self._finish, row), self._query, lambda: self._stored.check_writes(data.unapplied_entries())
+            )
         return published
 
     @contextmanager
     def _dropping_on_failure(self) -> Iterator[None]:
         try:
             yield
+        except MustCopy:
+            raise
         except BaseException:
-            with suppress(ReqlError, RewindError):  # the next leader drops any leftovers
-                self._data.change_catalog(self._rollback, self._query)
+            self._scratch.drop(self._data, self._query)
             raise
 
     # -- steps
 
-    def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
+    def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], dict[int, int]]:
         self._check(catalog)
-        effects: list[Effect] = [CreateDatabase(self.scratch_uuid, f"{SCRATCH_NAME}{self.scratch_uuid[-12:]}")]
-        for at, target in enumerate(paced(self._copied, self._fibers.maybe_yield)):
+        scratch, ids, effects = self._scratch, {}, list[Effect]()
+        if scratch.uuid not in catalog.databases_by_uuid:
+            effects.append(CreateDatabase(scratch.uuid, f"{SCRATCH_NAME}{scratch.uuid[-12:]}"))
+        for at, target in enumerate(paced(self._missing, self._fibers.maybe_yield), len(scratch.ids)):
             source = target.source
-            table_id = self._ids[source.table_id] = allocate_id()
+            table_id = ids[source.table_id] = allocate_id()
             uuid, name = _table_uuid(catalog, target), f"{at}_{source.name.table}"
-            effects.append(source.definition.create_effect(table_id, uuid, self.scratch_uuid, name))
-        return effects, None
+            effects.append(source.definition.create_effect(table_id, uuid, scratch.uuid, name))
+        return effects, ids
 
     def _check(self, catalog: Catalog) -> None:
         if not self._job.row.replace:
             check_names_free(catalog, self._targets)
-        check_revivals(catalog, self._targets, self._revived, is_damaged=self._is_damaged())
+        self._stored.check(catalog, self._targets, self._fibers.maybe_yield)
+        for target in filter(self._stored.stays, self._targets):
+            self._data.previewing(target.source.table_id)  # it may be read-only, which a copy would find too
         require_features(self._data, paced(self._targets, self._fibers.maybe_yield))
 
-    def _scratch_tables(self, catalog: Catalog) -> list[Table]:
+    def _scratch_tables(self, catalog: Catalog, targets: Sequence[TableToRestore]) -> list[Table]:
         """Raises RewindError if one was dropped, by a later leader or an administrator."""
-        ids = [self._ids[target.source.table_id] for target in self._copied]
-        if self.scratch_uuid not in catalog.databases_by_uuid or not all(one in catalog.tables for one in ids):
+        ids = [self.new_id(target.source.table_id) for target in targets]
+        if self._scratch.uuid not in catalog.databases_by_uuid or not all(one in catalog.tables for one in ids):
             self._job.check_cancelled()
             raise RewindError("The tables that the restore was building were dropped.", "Start the restore again.")
         return [catalog.tables[table_id] for table_id in ids]
@@ -203,7 +250,7 @@ class TableRestore:
         while True:
             try:
                 self._check_room()
-                batch = self._data.writing(self._ids[chunk.table_id], self._query)
+                batch = self._data.writing(self.new_id(chunk.table_id), self._query)
                 batch.put_packed(chunk.packed, chunk.keys, chunk.rows)
                 return batch.commit_later()
             except Overloaded:
@@ -215,15 +262,15 @@ class TableRestore:
         before, index_ids = self._job.row, partial(paced, self._sindexes, self._fibers.maybe_yield)
         while not all(map(self._data.index_ready, index_ids())):
             self._job.check_cancelled()
-            self._scratch_tables(self._data.catalog)  # a dropped index is never ready
+            self._scratch_tables(self._data.catalog, self._missing)  # a dropped index is never ready
             share = fmean(map(self._data.index_progress, index_ids()))
             self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
             pause(self._fibers, max(POLL_S, POLL_S_PER_INDEX * len(self._sindexes)))
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
-        targets = paced(self._copied, self._fibers.maybe_yield)
-        for target, table in zip(targets, self._scratch_tables(catalog), strict=True):
+        targets = paced(self._missing, self._fibers.maybe_yield)
+        for target, table in zip(targets, self._scratch_tables(catalog, self._missing), strict=True):
             effects += target.source.definition.index_effects(table.table_id, allocate_id)
         self._sindexes = [made.index_id for made in CreateIndex.among(effects)]
         return effects, None
@@ -234,34 +281,32 @@ class TableRestore:
         """Renames all tables into place and drops those that they replace, in one entry."""
         catalog, maybe_yield = live.snapshot(), self._fibers.maybe_yield
         self._check(catalog)
-        copies = iter(self._scratch_tables(catalog))
-        tables = [self._as_revived(target) or next(copies) for target in self._targets]
-        effects = [revive_effect(table) for table in tables if table.table_id in self._revived]
-        places = place_tables(catalog, self._targets, [table.uuid for table in tables], maybe_yield)
+        copies, revived = iter(self._scratch_tables(catalog, self._copied)), self._stored.kept
+        moved = [target for target in self._targets if not self._stored.stays(target)]
+        tables = [self._as_revived(target) or next(copies) for target in moved]
+        effects = [revive_effect(table) for table in tables if table.table_id in revived]
+        effects += pause_effects(catalog.tables[one] for one in self._stored.written if one not in revived)
+        places = place_tables(catalog, moved, [table.uuid for table in tables], maybe_yield)
         effects += places.new_databases
         applied_index = self._data.applied_index
-        for target, table, copy in zip(paced(self._targets, maybe_yield), tables, places.copies, strict=True):
+        for target, table, copy in zip(paced(moved, maybe_yield), tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append(DropTable(old.table_id))
             definition = target.source.definition
             effects += definition.finish_effects(table, copy.database, str(target.name.table))
             effects += expect_effects(catalog, copy.name, Expected.of(definition, table.uuid))
-            if target.source.table_id in self._revived:
+            if target.source.table_id in revived:
                 effects.append(revival_effect(catalog, table, applied_index, old))
             else:
                 effects.append(restored_table_effect(catalog, row, target, table, applied_index))
-        effects.append(DropDatabase(self.scratch_uuid))
+        effects.append(DropDatabase(self._scratch.uuid))
         row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, live)], row
 
     def _as_revived(self, target: TableToRestore) -> Table | None:
         """Returns a kept table in the state of a finished copy, so that both get their constraints in the same way."""
-        kept = self._revived.get(target.source.table_id)
-        return None if kept is None else in_scratch_database(kept, self.scratch_uuid, target.source.definition.options)
-
-    def _rollback(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
-        database = catalog.databases_by_uuid.get(self.scratch_uuid)
-        return ([] if database is None else drop_effects(database)), None
+        kept = self._stored.kept.get(target.source.table_id)
+        return None if kept is None else in_scratch_database(kept, self._scratch.uuid, target.source.definition.options)
 
 
 class Placement(NamedTuple):

@@ -146,7 +146,12 @@ class Run:
 
     def _is_alerted(self, kind, alerts):
         if kind in ("paused", "unable_to_dial"):
-            return any(one["type"] == "table_availability" for one in alerts)
+            # The alert of the previous fault stays open if the tables were not available for long enough to resolve it.
+            fired, resolved = (
+                [one for one in self.cluster.alerts(status) if one["type"] == "table_availability"]
+                for status in ("firing", "resolved")
+            )
+            return len(fired) > len(resolved)
         words = "main thread is blocked" if kind == "blocked_writes" else FAULTS[kind].words
         return any(one["type"] == "member_stalled" and re.search(words, one["description"]) for one in alerts)
 

@@ -10,6 +10,7 @@ from rewinddb.backup.vaults.archiving import archive_job
 from rewinddb.model.effect import Kind
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID, scratch_databases
 from rewinddb.server.cluster.control_messages import Control
+from rewinddb.server.data.disk_space import DELETION_S
 from tests.backup.service.fake_cluster import FakeCluster
 from tests.backup.service.fake_server import SYSTEM
 
@@ -47,7 +48,7 @@ def test_least_busy_member_takes_the_backup(tmp_path, monkeypatch):
     leader.until(lambda: leader.vault()["servers"] == {"beta": "ok"})  # the one that may lead next
 
     def taken_by():
-        leader.pass_time(3)  # until the leader has heard how the others are
+        leader.pass_time(DELETION_S + 3)  # until the leader has heard how the others are
         return leader.do("backups")["server"]
 
     assert taken_by() == "gamma"

@@ -28,6 +28,7 @@ from rewinddb.server.cluster.snapshot_files import (
     suggests_damage,
 )
 from rewinddb.server.cluster.snapshots import OUTGOING_TTL_S, SnapshotManager, in_low_priority_thread
+from rewinddb.server.data.disk_space import Space
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.damage import named_file
 from rewinddb.storage.machine import Machine
@@ -537,7 +538,7 @@ def test_snapshot_is_received_only_while_it_fits(pair, monkeypatch):
     leader.fill(100)
     snapshots, source = follower.snapshots, leader.snapshots.open(snapshot := leader.newest())
     disk = [source.size - 10, 10 << 20]
-    monkeypatch.setattr("rewinddb.server.cluster.snapshots.disk_usage", lambda path: disk)
+    monkeypatch.setattr("rewinddb.server.cluster.snapshots.measure", lambda path: Space(*disk))
     (old := follower.directory.path / "damaged/rows").mkdir(parents=True)
     with pytest.raises(DiskFull):
         snapshots.create_sink(snapshot, source.size)

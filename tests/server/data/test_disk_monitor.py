@@ -113,7 +113,7 @@ def test_write_refusal_has_hysteresis():
     assert world.shortage
     world.tick(61_000_000)
     assert world.shortage == ""
-    assert list(world.space.issues()) == []
+    assert [issue.kind for issue in world.space.issues()] == ["disk_low"]
 
 
 def test_waiting_writes_fail_without_space():

@@ -2,6 +2,7 @@
 
 import errno
 import os
+import re
 
 import pytest
 from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
@@ -10,6 +11,7 @@ from rewinddb.backup.recovery.reading.checkpoints import lock_checkpoint
 from rewinddb.backup.service.checkpoints import policy
 from rewinddb.backup.service.checkpoints.lifecycle import MEASURE_INTERVAL_S, RETRY_S, CheckpointLimits
 from rewinddb.model.errors import Overloaded, RewindError
+from rewinddb.server.data.disk_space import MAX_NEARLY_FULL_BYTES
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from tests.backup.service.checkpoints.kit import DAY_MS, GIB, CheckpointServer
 
@@ -453,10 +455,10 @@ def test_replay_time_is_estimated_within_segment(server, monkeypatch):
         assert server.kept == kept and len(server.store.segments) == 1
 
 
-@pytest.mark.parametrize(("disk_gib", "left_gib"), [(20, 1), (1000, 4)])
-def test_free_space_reserve(server, disk_gib, left_gib):
-    """Below the reserve nothing is retained, and what was retained is deleted within a second."""
-    server.disk_bytes, server.free_bytes = disk_gib * GIB, left_gib * GIB + (1 << 20)
+@pytest.mark.parametrize("disk_gib", [20, 1000])
+def test_free_space_reserve(server, disk_gib):
+    """On a nearly full disk nothing is retained, and what was retained is deleted within a second."""
+    server.disk_bytes, server.free_bytes = disk_gib * GIB, MAX_NEARLY_FULL_BYTES + (1 << 20)
     next_file(server)
     an_hour(server)
     server.release_log()
@@ -472,12 +474,43 @@ def test_free_space_reserve(server, disk_gib, left_gib):
     assert (server.folder.checkpoints(), server.folder.log_files()) == ([], ())
 
 
-def test_log_is_not_retained_while_disk_is_low(server):
-    server.free_bytes = 0
-    server.pass_time(1, every_s=1)
+@pytest.mark.parametrize("is_full", [False, True])
+def test_shortage_takes_the_oldest_history_and_leaves_no_gap(server, is_full):
+    for _ in range(6):
+        server.put(*range(50))
+        next_file(server)
+        an_hour(server)
+    server.release_log()
+    before, held = server.kept, server.folder.measure(server.checkpoints.available).size
+    server.free_bytes = MAX_NEARLY_FULL_BYTES + held // 2
+    if is_full:
+        assert server.checkpoints.reclaim(held // 4)
+    else:
+        server.pass_time(1, every_s=1)
+    left = server.kept
+    assert left[0] > before[0] and left[-1] == before[-1] and len(left) > 1
     next_file(server)
     server.release_log()
-    assert server.kept == [0] and server.store.first_index() == 2 and server.folder.log_files() == ()
+    assert server.checkpoints.oldest.log_index == left[0]
+    assert "because the disk was nearly full" in server.checkpoints.describe_start()
+
+
+def test_each_loss_keeps_its_own_reason(server):
+    for _ in range(6):
+        server.put(*range(50))
+        next_file(server)
+        an_hour(server)
+    server.release_log()
+    held = server.folder.measure(server.checkpoints.available).size
+    server.checkpoints.reclaim(held // 4)
+    server.disk_bytes = 2 * held
+    server.pass_time(MEASURE_INTERVAL_S)
+    server.again()
+    assert re.search(
+        r"Earlier history, back to 2023.*, was deleted because it exceeded its share .* "
+        r"The history before that was deleted because the disk was nearly full\.$",
+        server.checkpoints.describe_start(),
+    )
 
 
 @pytest.mark.parametrize("limit", ["share", "free space"])
@@ -491,7 +524,7 @@ def test_only_enough_checkpoints_are_deleted(server, limit):
     if limit == "share":
         server.disk_bytes = 5 * (held - 1)
     else:
-        server.free_bytes = 4 * GIB - 1
+        server.free_bytes = MAX_NEARLY_FULL_BYTES + held - 10
     server.pass_time(MEASURE_INTERVAL_S, every_s=MEASURE_INTERVAL_S)
     assert held / 2 < server.folder.measure(server.checkpoints.available).size < held
     assert server.kept[-1] == server.machine.applied_index

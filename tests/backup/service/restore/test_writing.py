@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec import convert
 
+from rewinddb.backup.service.restore.reuse import StoredTables
+from rewinddb.backup.service.restore.writing import ScratchTables
+from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
 from rewinddb.backup.service.restore.writing import (
@@ -102,7 +105,7 @@ class DirectData:
     def maybe_yield(self):
         self.turns += 1
 
-    def change_catalog(self, change, query=None):
+    def change_catalog(self, change, query=None, last_check=None):
         effects, result = change(self.catalog.fork(), count(self.catalog.next_id).__next__)
         if effects:
             self.commit(with_permission_effects(self.catalog, effects), "hard")
@@ -180,7 +183,7 @@ class Restoring(TableRestore):
     def __init__(self, data, targets, replace=False, job=None, on_rows=lambda *_: None, fail_at=None) -> None:
         selected = [target.source.table_id for target in targets]
         chunks = iter([chunk for chunk in some_chunks() if chunk.table_id in selected])
-        taken = count(1)
+        taken, self.scratch = count(1), ScratchTables()
 
         def take() -> ReceivedChunk | None:
             if next(taken) == fail_at:
@@ -195,7 +198,8 @@ class Restoring(TableRestore):
             job=job or Job(replace),
             on_rows=on_rows,
             query=QUERY,
-            is_damaged=lambda: False,
+            stored=StoredTables(data.machine, lambda: False, {}, {}),
+            scratch=self.scratch,
         )
 
     def run(self) -> tuple[int, int]:
@@ -396,7 +400,7 @@ def test_crash_leftovers_can_be_dropped(data: DirectData) -> None:
         restoring.run()
     data.change_catalog = change_catalog
     [left] = scratch_databases(data.catalog)
-    assert left.uuid == restoring.scratch_uuid
+    assert is_scratch(left)
     data.commit(drop_effects(left), "hard")
     assert sorted(data.catalog.databases) == ["shop"] and not data.catalog.tables
 
