@@ -8,13 +8,12 @@ from pathlib import Path
 import pytest
 from msgspec import convert
 
-from rewinddb.backup.service.restore.reuse import StoredTables
-from rewinddb.backup.service.restore.writing import ScratchTables
-from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore
+from rewinddb.backup.service.restore.reuse import StoredTables
 from rewinddb.backup.service.restore.writing import (
     ReceivedChunk,
+    ScratchTables,
     TableRestore,
     put_documents,
 )
@@ -25,7 +24,7 @@ from rewinddb.model.errors import BadSetting, NotLeader, Overloaded, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
-from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.scratch_databases import is_scratch, scratch_databases
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import UserGrants, current_grants
