@@ -20,7 +20,8 @@ ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data director
 
 @click.command("erase", cls=SectionedCommand, epilog=EXIT_CODES)
 @table_argument("table", "DB.TABLE")
-@click.argument("keys", nargs=-1, required=True, metavar="KEY [KEY]...")
+@click.argument("keys", nargs=-1, metavar="[KEY]...")
+@click.option("--dropped", is_flag=True, help="Purge a whole table, or a database DB, after its drop. Takes no KEY.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--keep-copies", is_flag=True, help="Leave the tables that restores and undos copied from this one.")
 @click.option("--purge", is_flag=True, help="Also remove the bytes now. This deletes the history of all tables.")
@@ -31,7 +32,13 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
 
     No query of the past, undo, branch or restore returns them afterwards. KEY is a primary key, as JSON or plain text.
     """
-    request = {"table": table, "keys": list(map(parse_key, keys)), "copies": not flags["keep_copies"], "purge": purge}
+    if flags["dropped"] and keys:
+        raise click.UsageError("--dropped erases all rows, so it takes no KEY.")
+    if not flags["dropped"] and not keys:
+        raise click.UsageError("Missing argument 'KEY'. To erase a whole table, drop it and give --dropped.")
+    purge |= flags["dropped"]
+    what = {"dropped": True} if flags["dropped"] else {"keys": list(map(parse_key, keys))}
+    request = {"table": table, **what, "copies": not flags["keep_copies"], "purge": purge}
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
 
@@ -68,7 +75,9 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     """Describes a finished row of the system table `erasures`. `keys` are those of the request, as typed."""
     is_dry = row["dry_run"]
     versions = row.get("versions")  # earlier releases do not count them
-    if versions and not any(versions):
+    if row.get("dropped"):
+        yield f"{'Would erase' if is_dry else 'Erased'} all rows with their earlier versions:"
+    elif versions and not any(versions):
         yield f"Found nothing to erase for {plural(row['key_count'], 'key')} in:"
     else:
         yield f"{'Would erase' if is_dry else 'Erased'} {plural(row['key_count'], 'key')} with all earlier versions:"
@@ -85,7 +94,9 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
             yield f"The recovery window{since} would be lost."
         else:
             places = "all servers, branches and vaults"
-            if row["remains"]:
+            if row.get("dropped"):
+                places = "all servers, and this cluster's older backups and log are deleted"
+            elif row["remains"]:
                 places = "all servers and branches, and this cluster's older backups and log are deleted"
             yield f"The bytes are removed from {places}. The recovery window{since} is gone."
         if row["remains"]:

@@ -19,6 +19,7 @@ from rewinddb.cli.click_classes import FiniteFloatRange, SectionedCommand, Secti
 from rewinddb.cli.options import client_options, pop_connection_params
 from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, terminal_width
 from rewinddb.cli.status_reading import read_status, read_table
+from rewinddb.cli.stored_rows import format_held_history, format_kept_tables, kept_tables
 from rewinddb.cli.suggested_commands import complete_commands
 from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
@@ -72,7 +73,7 @@ def status(**flags: Any) -> None:
     if processes:
         lines += ["", *format_table(PROCESS_COLUMNS, map(_process_cells, processes))]
     notes = [row["description"] for row in restorable if "." not in row["id"]]  # the other rows are for single tables
-    notes += format_storage(members)
+    notes += [*format_kept_tables(kept_tables(members)), *format_held_history(members), *format_storage(members)]
     notes += [f"Warning: {warning}" for warning in warnings]
     lines += wrap_prose([*notes, *problems], terminal_width())
     is_healthy = not problems and not any(issue["critical"] for issue in issues or ())

@@ -235,7 +235,12 @@ def _restore_into_directory(
     """Restores in this process. `server` is contacted only to look up a vault that is given by name."""
     from rewinddb.backup.recovery.reading.restore_plan import retry_with_older_image
     from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
-    from rewinddb.backup.recovery.restore.restore_directory import check_destination, check_space, restore_to_directory
+    from rewinddb.backup.recovery.restore.restore_directory import (
+        check_destination,
+        check_space,
+        restore_to_directory,
+        without_kept_rows,
+    )
 
     parse_recovery_target(target_text, now_ms())  # only to validate it
     check_destination(data_dir)
@@ -252,7 +257,7 @@ def _restore_into_directory(
 
     def run_restore(planned: RestorePlan | PartialRestorePlan) -> NewCluster:
         if dry_run:
-            check_space(data_dir, planned.stored_bytes)
+            check_space(data_dir, without_kept_rows(planned).stored_bytes)
             output.done([*planned.describe(), f"into the new directory {data_dir}"], planned.as_plain())
         for line in planned.describe():
             output.notice(line)

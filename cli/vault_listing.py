@@ -159,6 +159,9 @@ def _format_image(image: Row) -> list[str]:
     ]
     if image.get("index_bytes"):
         lines[-1] += f", including {format_size(image['index_bytes'])} of index entries"
+    for kept in image.get("kept_tables", ()):
+        name, size = f"{kept['db']}.{kept['table']}", format_size(kept["bytes"])
+        lines.append(f"        also has the dropped table: {name}, {plural(kept['rows'], 'row')}, {size}")
     if image["parent"]:
         lines.append(f"        built in the vault from: {image['parent']}")
     if image.get("damage"):

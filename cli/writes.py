@@ -7,8 +7,9 @@ from operator import itemgetter
 from typing import Any, Final, NoReturn
 
 import click
+from rethinkdb.errors import ReqlPermissionError
 
-from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
@@ -22,12 +23,13 @@ from rewinddb.cli.output import (
     string_key_hint,
     terminal_width,
 )
+from rewinddb.cli.stored_rows import KeptTable, format_held_history, format_kept_tables, kept_tables
 from rewinddb.cli.table_hints import EPOCH
 from rewinddb.cli.wrapping import INDENT, fits_width, wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK
 from rewinddb.model.errors import BadSetting, ToolFailed
-from rewinddb.model.formatting import plural
+from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import SCHEMA
 
@@ -102,7 +104,9 @@ def _read_folded(client: AdminClient, output: Output, since: str, until: str, re
     return _read_writes(client, output, since, until, request)
 
 
-def _read_writes(client: AdminClient, output: Output, since: str, until: str, request: Row) -> Row:
+def _read_writes(
+    client: AdminClient, output: Output, since: str, until: str, request: Row, may_be_unknown: bool = False
+) -> Row:
     """Raises ToolFailed if the request names a table, database or user that is not known."""
     try:
         result: Row = client.search("writes", [since, until, request], quiet=output.quiet)
@@ -112,7 +116,7 @@ def _read_writes(client: AdminClient, output: Output, since: str, until: str, re
                 f"The period was from {_describe_end(since)} to {_describe_end(until)}. Give an earlier --since."
             )
         raise
-    if unknown := result.get("unknown"):
+    if (unknown := result.get("unknown")) and not may_be_unknown:
         raise ToolFailed(
             f"There is no {' and no '.join(unknown)}, and the log of that period does not mention it.",
             "" if since == EPOCH else "If it was dropped before that, give an earlier --since.",
@@ -128,7 +132,10 @@ def _restore_command(hint: str) -> str:
 def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoReturn:
     """Prints the drops of a table, or of a database and its tables, newest first."""
     with AdminClient(server) as client:
-        result = _read_writes(client, output, EPOCH, "latest", {"tables": [str(name)], "drops": True, "each": True})
+        members = _read_members(client)
+        kept = [one for one in kept_tables(members) if str(name) in (one.name, one.name.partition(".")[0])]
+        request = {"tables": [str(name)], "drops": True, "each": True}
+        result = _read_writes(client, output, EPOCH, "latest", request, may_be_unknown=bool(kept))
     drops = [
         {
             "drop": change["log_index"],
@@ -139,16 +146,39 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
         for query in result["writes"]
         for change in _restorable_drops(query)
     ]
+    logged = {row["drop"] for row in drops}
+    drops += [_unlogged_drop(one) for one in kept if one.drop not in logged]
+    for row in drops:
+        row["kept_bytes"] = sum(one.size for one in kept if one.drop == row["drop"]) or None
     drops.sort(key=itemgetter("drop"), reverse=True)
     rows = [(str(row["drop"]), row["time"], _format_origin(row), _restore_command(row["command"])) for row in drops]
     lines = (
         format_table(("DROP", "TIME", "WHO", "RESTORE WITH"), rows) if drops else [f"The log has no drop of {name}."]
     )
+    lines += [*format_kept_tables(kept), *format_held_history(members)]
     if result["more"]:
         lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
     if result["since"] is not None:
         lines.append(f"Drops before {result['since']} may be missing.")
     output.done(lines, {"drops": drops, "more": result["more"], "since": result["since"]})
+
+
+def _read_members(client: AdminClient) -> list[Row]:
+    """Only `admin` may read them. Others see the drops without their kept rows."""
+    try:
+        return list(client.run(system_table("members"), "read the table members"))
+    except ToolFailed as error:
+        if isinstance(error.__cause__, ReqlPermissionError):
+            return []
+        raise
+
+
+def _unlogged_drop(kept: KeptTable) -> Row:
+    """The drop of a kept table that precedes the server's log, as on a member that has joined since."""
+    name = ["--", kept.name] if kept.name.startswith("-") else [kept.name]
+    command = shlex.join(["rewinddb", "undrop", "--drop", str(kept.drop), *name])
+    known = {"drop": kept.drop, "what": TABLE, "name": kept.name, "time": format_time(kept.time_ms)}
+    return {**known, "user": None, "address": None, "command": command}
 
 
 def format_writes(result: Row, width: int | None) -> list[str]:

@@ -210,7 +210,7 @@ def test_release_during_a_restore_leads_to_the_copy(start):
     fill(conn := server.connect())
     drop(conn)
     assert not undrop(conn) and rows_of(conn) == ROWS
-    assert "They are copied from the history" in server.output
+    assert "The rows are copied from the history" in server.output
     assert r.db_list().run(conn) == ["rethinkdb", "test"]
 
 
@@ -236,6 +236,63 @@ def test_purge_leaves_no_byte_of_a_kept_table(start, tmp_path):
     done(conn, "erasures", table="test.t", key=9, purge=True)
     assert files_with([SECRET], server.data_dir, tmp_path / "vault") == []
     assert "has no drop" in job(conn, "restores", undrop="test.t")[1]
+
+
+@pytest.mark.parametrize("name", ["test.t", "test"])
+def test_dropped_rows_are_listed_until_they_are_erased(tmp_path, name):
+    with closing(Cluster(tmp_path, commands=[KEEPING], is_proxied=False)) as cluster:
+        leader, follower = cluster.add(), cluster.add()
+        add_vault(conn := leader.connect(), (tmp_path / "vault").as_uri())
+        r.db_create("other").run(conn)
+        r.db("other").table_create("t").run(conn)
+        r.db("other").table("t").insert(ROWS).run(conn)
+        fill(conn, [*ROWS, {"id": 9, "text": SECRET}])
+        server = "-c", f"127.0.0.1:{follower.driver_port}"
+        assert "test.t still exists" in run_cli("erase", name, "--dropped", "--yes", *server, expect=1).stderr
+
+        (r.db_drop("test") if name == "test" else r.table_drop("t")).run(conn)
+        done(conn, "backups", full=True)
+        wait_until(lambda: "The rows of test.t, dropped at" in run_cli("status", *server).stdout, "the kept table")
+        assert "also has the dropped table: test.t, 4 rows" in run_cli("backups", *server).stdout
+        assert json.loads(run_cli("undrop", name, "--list", "--json", *server).stdout)["drops"][0]["kept_bytes"]
+        places = leader.folder, follower.folder, tmp_path / "vault"
+        assert all(files_with([SECRET], place) for place in places)
+
+        assert "test.t: dropped" in run_cli("erase", name, "--dropped", "--yes", *server).stdout
+        assert files_with([SECRET], *places) == []
+        assert "test.t" not in run_cli("backups", *server).stdout
+        assert r.db("other").table("t").count().run(conn) == len(ROWS)
+
+
+@pytest.mark.parametrize("is_undropped", [False, True])
+def test_recovery_loads_a_kept_table_only_if_its_log_revives_it(start, tmp_path, is_undropped):
+    server = start(command=KEEPING)
+    add_vault(conn := server.connect(), url := (tmp_path / "vault").as_uri())
+    r.table_create("other").run(conn)
+    fill(conn, [*ROWS, {"id": 9, "text": SECRET}])
+    drop(conn)
+    done(conn, "backups", full=True)
+    if is_undropped:
+        assert undrop(conn)
+    shipped(conn)
+    run_cli("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "new")
+    assert bool(files_with([SECRET], tmp_path / "new")) == is_undropped
+    conn = start(data_dir=tmp_path / "new").connect()
+    assert r.table_list().run(conn) == ["other", "t"][: 1 + is_undropped]
+
+
+def test_member_without_history_prevents_keeping_while_it_is_down(tmp_path):
+    with closing(Cluster(tmp_path, commands=[KEEPING], is_proxied=False)) as cluster:
+        leader, _, guard = cluster.grow(3).members
+        guard.process.stop()
+        guard.start(*settings(tmp_path, checkpoints={"disk_percent": 0}))
+        fill(conn := leader.connect())
+        member = SYSTEM.table("members").get(guard.id)
+        wait_until(lambda: "keeps no history" in member["features"].run(conn), "its document")
+        guard.process.stop()
+        wait_until(lambda: "log" in member.run(conn) and member["log"].run(conn) is None, "its silence")
+        drop(conn)
+        assert not undrop(conn)
 
 
 def test_masked_branch_has_no_byte_of_a_kept_table(start, tmp_path):
@@ -284,7 +341,9 @@ def test_leader_without_the_history_revives_a_table(tmp_path):
         joined = cluster.grow(2).members[1]
         cluster.make_leader(joined)
 
-        failed = run_cli("undrop", "test", "-c", at := f"127.0.0.1:{founder.driver_port}", expect=1).stderr
+        at = f"127.0.0.1:{founder.driver_port}"
+        assert "The rows of test.t, dropped at" in run_cli("undrop", "test.t", "--list", "-c", at).stdout
+        failed = run_cli("undrop", "test", "-c", at, expect=1).stderr
         assert "This server has" in failed and "snapshot" in failed
         [command] = re.findall(r"`rewinddb (undrop --drop [^`]*)`", " ".join(failed.split()))
         assert at in command and "No rows of test.t were copied" in run_cli(*command.split()).stdout
@@ -307,7 +366,7 @@ def test_follower_that_is_short_of_space_ends_the_keeping(tmp_path):
         wait_until(lambda: (stored_bytes() or 0) > 6_000_000, "the flush")
         follower.disk.fill(leave_bytes=25_000_000)
         wait_until(lambda: RELEASED in leader.process.output, "the release")
-        assert f"{follower.name} is short of space" in leader.process.output
+        assert f"the disk of {follower.name} is nearly full" in leader.process.output
         wait_until(lambda: (stored_bytes() or 1 << 30) < 1_000_000, "the space of the table")
 
 

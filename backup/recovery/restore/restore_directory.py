@@ -10,11 +10,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, suggesting_workarounds
+from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.index_build import BuiltIndexes, check_and_build_indexes, rebuild_with_indexes
 from rewinddb.backup.recovery.restore.partial_restore import (
     MissingData,
@@ -22,6 +23,7 @@ from rewinddb.backup.recovery.restore.partial_restore import (
     rebuild_from_partial_backups,
 )
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult
+from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import DiskFull
@@ -79,6 +81,7 @@ def restore_to_directory(
         publish_directory(data_dir, RESTORING_SUFFIX, is_private=True, last="identity.json") as staging,
         closing(DataDirectory(staging)) as directory,
     ):
+        planned = without_kept_rows(planned)
         check_space(data_dir, planned.stored_bytes)
         directory.rows.rmdir()  # the rebuild creates it
         missing_data = None
@@ -96,6 +99,22 @@ def restore_to_directory(
     return NewCluster(
         data_dir, identity.cluster_id, identity.server_id, rebuilt, len(catalog.tables), indexes, seconds, missing_data
     )
+
+
+def without_kept_rows(planned: RestorePlan | PartialRestorePlan) -> RestorePlan | PartialRestorePlan:
+    """Leaves out the rows of the backup's kept tables, unless the log revives them. Raises as `scan_to_target`.
+
+    The first entry of the new cluster releases all kept tables, so it does not matter that they are empty until then.
+    """
+    if isinstance(planned, PartialRestorePlan) or not isinstance(image := planned.plan.image, ImageManifest):
+        return planned
+    if len(image.live_tables) == len(image.tables):
+        return planned
+    with suggesting_workarounds(planned):
+        revived = scan_to_target(planned.source).revived
+    needed = revived.union(table.table_id for table in image.live_tables)
+    tables = tuple(table for table in image.tables if table.table_id in needed)
+    return replace(planned, plan=replace(planned.plan, image=replace(image, tables=tables)))
 
 
 def check_space(data_dir: Path, needed: int) -> None:

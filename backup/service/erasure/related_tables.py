@@ -140,6 +140,22 @@ class TableGraph:
             planned.append(Coverage(part, primary_key, covered, spared))
         return planned
 
+    def cover_dropped(self, name: str, no_keys: KeyDigests) -> list[Coverage]:
+        """Plans the purge of a dropped table, or of those of a dropped database. Raises BadSetting."""
+        last_names = {self.latest(table_id).name for table_id in self.records}
+        names = sorted(one for one in last_names if name in (one, one.partition(".")[0]))
+        if live := sorted({self.records[table_id].name for table_id in self.live}.intersection(names)):
+            raise BadSetting(
+                f"Nothing was erased, because {', '.join(live)} still {'exist' if live[1:] else 'exists'}.",
+                "Drop the table first. If it is a new one that is to stay, rename it meanwhile.",
+            )
+        if not names:
+            raise BadSetting(f"No table {'' if '.' in name else 'of '}{name} was dropped in the available history.")
+        planned = [coverage for one in names for coverage in self.cover(one, no_keys, with_copies=False)]
+        covered = {table_id: relation for one in planned for table_id, relation in one.covered.items()}
+        spared = {table_id: why for one in planned for table_id, why in one.spared.items() if table_id in self.live}
+        return [Coverage(no_keys, planned[0].primary_key, covered, spared)]
+
     def cover_in_branch(self, erasure: Erasure) -> list[Coverage]:
         """Plans in a branch an erasure of its server.
 
@@ -202,7 +218,7 @@ class TableGraph:
         groups: dict[frozenset[int], set[str]] = {}
         for digest, sources in sorted(copied.items()):
             groups.setdefault(frozenset(sources), set()).add(digest)
-        for listing, digests in groups.items():
+        for listing, digests in (groups or {frozenset(): set()}).items():
             yield KeyDigests(secret=keys.secret, digests=frozenset(digests)), _carrying(listing)
 
     def _copies_of(

@@ -53,6 +53,7 @@ class ErasureJob(JobDocument, frozen=True, kw_only=True):
 
     Attributes:
         copies: whether the rows are also erased in the tables that restores and undos copied from `table`.
+        dropped: it has no keys, and purges the dropped tables of that name or of the database `table`.
         versions: for each key of the request, the versions that it had in all `tables`.
         not_there, erased_before: the positions of the keys that had no row, and that an earlier erasure covered.
         lost_since: for a purge, the start of the recovery window that it deletes.
@@ -62,6 +63,7 @@ class ErasureJob(JobDocument, frozen=True, kw_only=True):
     key_count: int
     copies: bool = True
     purge: bool = False
+    dropped: bool = False
     dry_run: bool = False
     requested_from: str = ""
     phase: str | None = None
@@ -102,12 +104,15 @@ def parse_erasure(
     fields = RowParser(ERASURES.name, row)
     fields.any("id")
     table, keys = fields.text("table"), parse_keys(fields, MAX_KEYS)
-    if table is None or keys is None:
+    is_dropped = fields.flag("dropped", default=False)
+    if table is None or (keys is None and not is_dropped):
         raise refuse("An erasure requires a `table` and its `keys`.")
-    name = parse_name(table)
-    if name.table is None or name.database == SYSTEM_DATABASE:
+    name, purge = parse_name(table), fields.flag("purge", default=is_dropped)
+    if is_dropped and (keys is not None or not purge):
+        raise refuse("An erasure of `dropped` tables has no `keys`, and is always a `purge`.")
+    if (name.table is None and not is_dropped) or name.database == SYSTEM_DATABASE:
         raise refuse(f"`table` must be DATABASE.TABLE, not {table!r}.")
-    encoded = list(map(primary_key_bytes, keys))
+    encoded = list(map(primary_key_bytes, keys or ()))
     job = ErasureJob(
         id=key,
         name=fields.text("name") or f"erase-{now_ms}",
@@ -117,7 +122,8 @@ def parse_erasure(
         table=str(name),
         key_count=len(set(encoded)),
         copies=fields.flag("copies", default=True),
-        purge=fields.flag("purge", default=False),
+        purge=purge,
+        dropped=is_dropped,
         dry_run=fields.flag("dry_run", default=False),
     )
     waits = fields.flag("wait", default=False)

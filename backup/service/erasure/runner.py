@@ -158,7 +158,8 @@ class ErasureRunner:
     def _cover(self, row: ErasureJob, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
         earlier = next(iter(self._documents.all(ERASURE_LIST).values()), None)
         secret = secrets.token_hex(SECRET_BYTES) if earlier is None else earlier.keys.secret  # one hash per row
-        return graph.cover(row.table, KeyDigests.of(secret, keys), row.copies)
+        digests = KeyDigests.of(secret, keys)
+        return graph.cover_dropped(row.table, digests) if row.dropped else graph.cover(row.table, digests, row.copies)
 
     def _plan(
         self, row: ErasureJob, keys: Sequence[bytes], named: Collection[int], graph: TableGraph
@@ -193,7 +194,7 @@ class ErasureRunner:
         for reason in filter(None, map(data.admission.read_only.get, covered - self._proxied().keys())):
             raise RewindError(reason)
         searched = covered.union(*(coverage.spared for coverage in planned))
-        if new := searched - counted.table_ids:
+        if keys and (new := searched - counted.table_ids):
             job.row = replace(row, phase="counting the versions")
             versions, errors = await job.wait_for(self._eraser.count_versions(new, keys, skips))
             counted.table_ids |= new
@@ -209,6 +210,7 @@ class ErasureRunner:
             for one in remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=True)
         ]
         deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
+        deleted += self._remains_in_branches() if row.dropped else ()  # where the tables may not be dropped
         window = self._backups.recovery_window()
         job.row = replace(
             row,
@@ -243,12 +245,15 @@ class ErasureRunner:
         now_ms = self._documents.now_ms()
         yield from remains.on_servers(self._server.settings, now_ms)
         yield from (remains.in_damaged_files(name) for name, storage in self._storage() if storage.finding)
-        for server, state in self._states().items():
-            yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
+        yield from self._remains_in_branches()
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
             yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=False)
             yield from remains.in_deleted_objects(vault)
+
+    def _remains_in_branches(self) -> Iterator[Remainder]:
+        for server, state in self._states().items():
+            yield from (remains.in_branch(server, name) for name in ([] if state is None else state.branches))
 
     async def _wait_for_first_reports(self, job: Job[ErasureJob]) -> None:
         """A member that has just started is reachable, but takes a second or so to report its state."""
@@ -383,7 +388,7 @@ def _shortage(server: str, state: MemberState, own_bytes: int) -> str:
 
 
 def _subject(job: ErasureJob) -> str:
-    return f"{plural(job.key_count, 'key')} in {job.table}"
+    return f"the dropped rows of {job.table}" if job.dropped else f"{plural(job.key_count, 'key')} in {job.table}"
 
 
 def describe_erasure(job: ErasureJob) -> LogEvent:

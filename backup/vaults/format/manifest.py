@@ -378,12 +378,16 @@ class TableSummary(msgspec.Struct, frozen=True):
     rows: int
     bytes: int
 
+    @classmethod
+    def of(cls, table: TableImage) -> TableSummary:
+        return cls(table.database, table.name, table.rows, table.row_bytes)
+
 
 class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
     """A base backup as listings show it. The field names are public.
 
     `rows` and `bytes` describe the data that it restores, `stored_bytes` the objects that it added to the vault.
-    `index_bytes` of those are index entries.
+    `index_bytes` of those are index entries. `kept_tables` are dropped ones whose rows it has besides.
     """
 
     image: str
@@ -397,12 +401,14 @@ class ImageSummary(msgspec.Struct, frozen=True, kw_only=True):
     selection: list[str] = []
     parent: str | None = None
     tables: list[TableSummary] = []
+    kept_tables: list[TableSummary] = []
     kind: str = FULL
     depends_on: str | None = None
 
 
 def summarize_image(manifest: ImageManifest) -> ImageSummary:
     tables = manifest.live_tables
+    live = {table.table_id for table in tables}
     return ImageSummary(
         image=manifest.image,
         log_index=manifest.log_index,
@@ -414,7 +420,8 @@ def summarize_image(manifest: ImageManifest) -> ImageSummary:
         seconds=(manifest.ended_ms - manifest.began_ms) / 1000,
         selection=list(manifest.selection),
         parent=manifest.parent,
-        tables=[TableSummary(table.database, table.name, table.rows, table.row_bytes) for table in tables],
+        tables=list(map(TableSummary.of, tables)),
+        kept_tables=[TableSummary.of(table) for table in manifest.tables if table.table_id not in live],
         kind=FULL if manifest.depends_on is None else INCREMENTAL,
         depends_on=manifest.depends_on,
     )

@@ -138,7 +138,14 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
                 {image.image}
               </td>
               <td>{vault.name}</td>
-              <td>{image.selection.join(', ') || 'everything'}</td>
+              <td>
+                {image.selection.join(', ') || 'everything'}
+                {image.kept_tables?.map((kept, at) => (
+                  <div key={at} class="muted">
+                    and the dropped {kept.db}.{kept.table} ({bytes(kept.bytes)})
+                  </div>
+                ))}
+              </td>
               <td>
                 {image.kind}
                 {image.held && ', held'}

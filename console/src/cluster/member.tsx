@@ -122,6 +122,24 @@ export function Card({
             <dd>{bytes(member.free_disk_bytes)}</dd>
           </>
         )}
+        {!!member.disk?.held_history_bytes && (
+          <>
+            <dt>Held history</dt>
+            <dd>{bytes(member.disk.held_history_bytes)}, for the repair of accidents</dd>
+          </>
+        )}
+        {!!member.disk?.kept_tables.length && (
+          <>
+            <dt>Kept tables</dt>
+            <dd>
+              {member.disk.kept_tables.map((kept) => (
+                <div key={`${kept.log_index} ${kept.table}`}>
+                  {kept.db}.{kept.table} ({bytes(kept.bytes)}), dropped {formatTime(msOf(kept.dropped))}
+                </div>
+              ))}
+            </dd>
+          </>
+        )}
         {member.longest_stall_ms !== undefined && (
           <>
             <dt>Longest pause</dt>

@@ -177,6 +177,15 @@ export interface DifferingKey {
   difference: string;
 }
 
+export interface DiskRow {
+  size_bytes: number;
+  storage_bytes: number;
+  log_bytes: number;
+  history_bytes: number;
+  held_history_bytes: number;
+  kept_tables: KeptTableRow[];
+}
+
 export interface DocumentHistory {
   table: string;
   key: unknown;
@@ -251,6 +260,7 @@ export interface ErasureJob {
   key_count: number;
   copies: boolean;
   purge: boolean;
+  dropped: boolean;
   requested_from: string;
   phase: string | null;
   tables: ErasedTable[];
@@ -439,6 +449,15 @@ export interface JobDocument {
   attempt?: number;
 }
 
+export interface KeptTableRow {
+  db: string;
+  table: string;
+  bytes: number;
+  dropped: Timestamp;
+  log_index: number;
+  is_accident: boolean;
+}
+
 export interface KeyChange {
   key: unknown;
   change: string;
@@ -494,6 +513,7 @@ export interface ListedImage {
   selection: string[];
   parent: string | null;
   tables: TableSummary[];
+  kept_tables: TableSummary[];
   kind: string;
   depends_on: string | null;
   held: boolean;
@@ -545,6 +565,7 @@ export interface MemberRow {
   snapshot?: Record<string, number>;
   clock_ahead_ms?: number;
   storage?: StorageRow;
+  disk?: DiskRow;
 }
 
 export interface PermissionRow {
@@ -665,6 +686,7 @@ export interface RestoreJob {
   plan: Record<string, unknown> | null;
   restored: string[];
   revived?: string[];
+  unchanged?: string[];
   moment?: string | null;
   warnings?: string[];
   not_in_step?: GapReport[];

@@ -76,7 +76,8 @@ class KeepingRules(ErasureRules, RestoreRules):
     @step(weight=3)
     def replace_and_return(self):
         """The table that a restore replaces is kept too, and so is the one that replaces it in turn."""
-        self.restore_in_place()
+        if not self.restore_in_place():
+            return
         name = next(name for name, one in self.model.before_drop.items() if one is self.model.snapshots[-2])
         for _ in range(self.choose([1, 2])):
             self.undrop_table(name, replace=True)
@@ -98,7 +99,7 @@ class KeepingRules(ErasureRules, RestoreRules):
         self.drop(table)
         self.log(f"undrop {name} --drop {first_drop}")
         done = self.server.job("restores", {"to": f"before-drop:{name}@{first_drop}", "table": name})
-        require("revived" not in done, "undrop", "the rows of a later drop were used")
+        require("revived" not in done or table.rows == first_rows, "undrop", "the rows of a later drop were used")
         table.is_dropped = False
         self.adopt_grants(table, self.limits(table))
         self.record_restore(table, first_rows)

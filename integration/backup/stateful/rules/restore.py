@@ -31,6 +31,7 @@ def undroppable(machine):
 class RestoreRules(Machine):
     @step(weight=2)
     def restore_in_place(self):
+        """Returns whether the table was replaced."""
         table = self.choose_table()
         state, request = self.choose_past_of(table)
         self.log(f"restore {table} in place to {request['to']}: {state.rows}")
@@ -41,10 +42,14 @@ class RestoreRules(Machine):
             self.check_preview(request, pairs, pairs_if_unrelated)
         else:
             self.check_preview(request, pairs)
-        self.server.job("restores", request)
+        if "unchanged" in self.server.job("restores", request):
+            require_equal(table.rows, state.rows, "restore", "the rows of a table that was left in place")
+            self.commit()
+            return False
         self.model.note_drop(table)
         table.is_append_only, table.was_restored = state.is_append_only, True
         self.record_restore(table, state.rows)
+        return True
 
     @step(when=lambda self: len(self.model.tables) < MAX_TABLES)
     def restore_as_copy(self):

@@ -68,7 +68,7 @@ class Job:
 class Server:
     """Fakes the launcher, its worker, the fibers and the compactions."""
 
-    generation = 0
+    generation = unknown_index = 0
     is_deleting = False
 
     def __init__(self, folder: Path) -> None:
@@ -406,7 +406,7 @@ def test_leftovers_are_dropped_once_after_regaining_leadership(
     server.runner.tick()
     server.begin()
     server.send_tables()
-    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch_uuid, "restoring_1"))
+    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written._scratch.uuid, "restoring_1"))
     server.end()
     server.writing, server.tasks = Deferred(), 0
     for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):

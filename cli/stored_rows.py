@@ -1,0 +1,46 @@
+"""Describes the kept tables and the held history in the rows of `rethinkdb.members`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from rewinddb.cli.admin_client import Row
+from rewinddb.model.formatting import format_size, format_time
+
+MAX_LISTED: Final = 10
+
+
+class KeptTable(NamedTuple):
+    name: str
+    drop: int  # its log index
+    time_ms: int
+    size: int
+
+
+def kept_tables(members: Sequence[Row]) -> list[KeptTable]:
+    """Returns the tables that any member still stores, newest first. Earlier releases do not report them."""
+    found = {
+        (name := f"{kept['db']}.{kept['table']}", kept["log_index"]): KeptTable(
+            name, kept["log_index"], round(1000 * kept["dropped"]["epoch_time"]), kept["bytes"]
+        )
+        for row in members
+        for kept in row.get("disk", {}).get("kept_tables", ())
+    }
+    return sorted(found.values(), key=lambda kept: (-kept.drop, kept.name))
+
+
+def format_kept_tables(tables: Sequence[KeptTable]) -> Iterator[str]:
+    for kept in tables[:MAX_LISTED]:
+        when, size = format_time(kept.time_ms), format_size(kept.size)
+        yield f"The rows of {kept.name}, dropped at {when}, are still stored ({size})."
+    if rest := tables[MAX_LISTED:]:
+        size = format_size(sum(kept.size for kept in rest))
+        yield f"So are those of {len(rest)} more ({size}); `rewinddb member list --json` shows all."
+
+
+def format_held_history(members: Sequence[Row]) -> Iterator[str]:
+    sizes = {row["name"]: size for row in members if (size := row.get("disk", {}).get("held_history_bytes"))}
+    if sizes:
+        listed = ", ".join(f"{format_size(size)} on {name}" for name, size in sizes.items())
+        yield f"History held for the repair of accidents: {listed}."
