@@ -46,6 +46,7 @@ class KeptSpace:
         """Enters the kept tables in the disk's usage, and updates `releases`. `name` is that of this member."""
         catalog = self._machine.catalog
         tables = sorted(catalog.kept.values(), key=lambda kept: (kept.log_index, kept.table.table_id))
+        self._disk.has_released |= any(table_id not in catalog.stored_tables for table_id, _ in self._sizes)
         self._measure(tables)
         self._disk.usage.kept_tables = listed = [
             KeptRows(
@@ -93,7 +94,7 @@ class KeptSpace:
 
     def _is_exhausted(self) -> bool:
         """Whether the disk is nearly full, and nothing that is being freed can still change that."""
-        if self._disk.is_freeing or self._checkpoints.is_deleting:
+        if self._disk.is_freeing or self._disk.has_released or self._checkpoints.is_deleting:
             return False
         if self._is_out_of_space():  # perhaps by a quota, which the free space does not show
             is_job = self._disk.scratch_bytes and not self._disk.is_exhausted

@@ -156,6 +156,7 @@ class Disk:
     Attributes:
         usage: What takes the space. Each component enters its own part.
         is_freeing: The space of a dropped table is about to be freed.
+        has_released: A kept table is gone, and nothing has begun to free its space.
     """
 
     def __init__(
@@ -163,7 +164,7 @@ class Disk:
     ) -> None:
         self.path = path
         self.usage = DiskUsage()
-        self.is_freeing = False
+        self.is_freeing = self.has_released = False
         self._measure_disk = measure
         self._seconds = seconds
         self._scratch: deque[tuple[float, int]] = deque()  # the recent measurements, as (time, bytes)
@@ -224,7 +225,7 @@ class Disk:
     def for_history(self) -> Space:
         """The space by which to judge the history. It includes what gives way first."""
         space = self._measure().plus(self.usage.routine_bytes)
-        if self.is_freeing and space.levels.nearly_full <= space.free_bytes < space.levels.history:
+        if (self.is_freeing or self.has_released) and space.levels.nearly_full <= space.free_bytes < space.levels.history:
             return space._replace(free_bytes=space.levels.history)
         return space
 

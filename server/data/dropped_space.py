@@ -96,6 +96,9 @@ class DroppedSpaceCollector:
             self._cluster_short_s = now_s
         if self._due_s is None and (machine.dropped or self._dead or engine is not self._engine):
             self._due_s = max(now_s + DELAY_S, self._compacted_s + INTERVAL_S)
+        if self._disk.has_released:  # it is large, and no longer counts against the history's share
+            self._disk.has_released, self._is_stuck = False, False
+            self._due_s = None if self._due_s is None else now_s
         if self._due_s is None or not self._freeing.is_due or machine.has_partial_entry:
             return
         if not engine.allows_compactions:  # one that met damage would stop all writes
