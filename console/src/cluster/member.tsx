@@ -132,7 +132,7 @@ export function Card({
           <>
             <dt>Kept tables</dt>
             <dd>
-              {member.disk.kept_tables.map((kept) => (
+              {member.disk.kept_tables.map(kept => (
                 <div key={`${kept.log_index} ${kept.table}`}>
                   {kept.db}.{kept.table} ({bytes(kept.bytes)}), dropped {formatTime(msOf(kept.dropped))}
                 </div>
