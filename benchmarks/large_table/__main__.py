@@ -22,6 +22,7 @@ from rewinddb.app.server_process import COMMAND
 PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     "undrop": repairs.measure_undrop,
     "replace": repairs.measure_restore,
+    "database": repairs.measure_database_restore,
     "restore": repairs.measure_restore_waits,
     "undo": repairs.measure_undo,
     "erased": past.measure_after_erasure,

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from statistics import median
+from typing import Final
+
 from rethinkdb import r
 
 from benchmarks.large_table.built_table import BuiltTable
 from benchmarks.large_table.measured_server import Cost
 from benchmarks.large_table.orders import ORDERS, check_orders, order
+
+ROUNDS: Final = 3
 
 
 def measure_undrop(table: BuiltTable) -> None:
@@ -21,6 +26,25 @@ def measure_undrop(table: BuiltTable) -> None:
 
 def measure_restore(table: BuiltTable) -> None:
     _report(table, "`restore --replace`", _replace_table(table, with_waits=False))
+
+
+def measure_database_restore(table: BuiltTable) -> None:
+    """Restores a damaged table of 1,000 rows in turns alone, and with its database, which has the large table."""
+    settings, costs = r.table("settings"), {"test.settings": list[Cost](), "test": list[Cost]()}
+    with table.serve() as server:
+        r.table_create("settings").run(server.conn)
+        settings.insert(r.range(1000).map(lambda key: {"id": key, "mode": "good"})).run(server.conn)
+        for selection in [*costs] * ROUNDS:
+            before = server.now()
+            settings.update({"mode": "bad"}).run(server.conn)
+            with server.measuring() as cost:
+                server.command("restore", "--to", before, "-i", selection, "--replace")
+            costs[selection].append(cost)
+            assert settings.filter({"mode": "good"}).count().run(server.conn) == 1000
+        check_orders(server.conn, range(table.rows))
+    for task, measured in zip(("a small table alone", "it with the unchanged large one"), costs.values(), strict=True):
+        cost = Cost(cpu_s=median(one.cpu_s for one in measured), disk_mb=max(one.disk_mb for one in measured))
+        _report(table, f"restore of {task}", cost)
 
 
 def measure_restore_waits(table: BuiltTable) -> None:

@@ -225,7 +225,9 @@ class Disk:
     def for_history(self) -> Space:
         """The space by which to judge the history. It includes what gives way first."""
         space = self._measure().plus(self.usage.routine_bytes)
-        if (self.is_freeing or self.has_released) and space.levels.nearly_full <= space.free_bytes < space.levels.history:
+        if (
+            self.is_freeing or self.has_released
+        ) and space.levels.nearly_full <= space.free_bytes < space.levels.history:
             return space._replace(free_bytes=space.levels.history)
         return space
 
