@@ -16,16 +16,20 @@ from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.table_sizes import estimate_live_bytes
 
-FINDING_MS: Final = 5000  # a drop counts as an accident for this long, since its finding is a later entry
+FINDING_MS: Final = 5000  # a drop counts as an accident for this long, since its finding is the next entry
 EXHAUSTED_TICKS: Final = 2
 
 
 class Release(NamedTuple):
-    """A member's request. With `log_index`, it cannot affect a table that was revived and dropped again meanwhile."""
+    """A member's request. With `log_index`, it cannot affect a table that was revived and dropped again meanwhile.
+
+    `is_routine` is for the leader to confirm, since a member that lags may not know the drop's finding yet.
+    """
 
     table_id: int
     log_index: int
     reason: str
+    is_routine: bool
 
 
 class KeptSpace:
@@ -65,8 +69,8 @@ class KeptSpace:
             self.releases = self._routine_releases(routine, name)
         elif routine or self._exhausted_ticks >= EXHAUSTED_TICKS:
             # The next accident's table is named only once this one is gone, and its space has not sufficed.
-            due = [kept for kept, _ in routine] or tables[:1]
-            self.releases = [Release(*_key(kept), f"the disk of {name} is nearly full") for kept in due]
+            due, reason = [kept for kept, _ in routine] or tables[:1], f"the disk of {name} is nearly full"
+            self.releases = [Release(*_key(kept), reason, is_routine=bool(routine)) for kept in due]
         else:
             self.releases = []
 
@@ -87,7 +91,7 @@ class KeptSpace:
         cause = f"disk space is low on {name}" if room_bytes < rest_bytes else f"the history of {name} fills its share"
         newest_first = routine[::-1]
         return [
-            Release(*_key(kept), f"its drop was no accident, and {cause}")
+            Release(*_key(kept), f"its drop was no accident, and {cause}", is_routine=True)
             for (kept, _), total in zip(newest_first, accumulate(size for _, size in newest_first), strict=True)
             if total > min(room_bytes, rest_bytes)
         ]

@@ -183,16 +183,21 @@ class KeptTables:
         members, now_ms = self._members(), self._server.log_time.retention_ms()
         if reason := self._obstacle(catalog, members):
             return dict.fromkeys(catalog.kept, reason)
-        period_ms, due = min(keeping.period_ms for keeping in members.values()), {}
+        period_ms, due = min(keeping.period_ms for keeping in members.values()), dict[int, str]()
         for name, keeping in members.items():
-            for table_id, log_index, reason in keeping.releases:
-                if table_id in catalog.kept and catalog.kept[table_id].log_index == log_index:
-                    due[table_id] = reason
+            due |= {one.table_id: one.reason for one in keeping.releases if self._may_release(catalog, one)}
             if keeping.needs_snapshot and catalog.kept and now_ms - self._released_ms >= SNAPSHOT_WAIT_MS:
                 first = min(catalog.kept.values(), key=lambda kept: (is_accident(catalog, kept), kept.log_index))
                 due[first.table.table_id] = f"{name} has no room for a snapshot"
         expired = (table_id for table_id, kept in catalog.kept.items() if now_ms - kept.time_ms >= period_ms)
         return due | dict.fromkeys(expired, "the time for which they are kept has passed")
+
+    def _may_release(self, catalog: Catalog, request: Release) -> bool:
+        kept, node = catalog.kept.get(request.table_id), self._server.node
+        if kept is None or kept.log_index != request.log_index:
+            return False
+        may_get_finding = node.applied_index <= kept.log_index < node.last_index  # as on a slow disk
+        return not request.is_routine or not (may_get_finding or is_accident(catalog, kept))
 
     async def _release(self) -> None:
         """Logs a release only once it is applied, because a damaged or deposed leader cannot commit it."""
