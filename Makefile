@@ -99,7 +99,9 @@ clean:
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
 $(VENV)/bin/python:
-	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 to 3.14; none was found."; exit 1; }
+	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 to 3.14; none was found."; \
+		echo "Install your system's packages python3 and python3-venv, or run: uv python install 3.13"; \
+		echo "If it is not on the PATH, name it: make PYTHON=/path/to/python3"; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
 	@$(PYTHON) -m venv $(VENV)
 

@@ -25,7 +25,8 @@ from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.storage.catalog_documents import save_catalog
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix
-from rewinddb.storage.rocks import RocksEngine, convert_error
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_errors import convert_error
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings, database_options
 
 FILE_BYTES: Final = 64 << 20

@@ -32,7 +32,8 @@ from rewinddb.storage.engine import scan
 from rewinddb.storage.frozen_copy import stand_in
 from rewinddb.storage.layout import PREFIX_BYTES, STARTUP_RANGES, count_key, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.manifest import CURRENT, wrap_file
-from rewinddb.storage.rocks import RocksReader, damage_error, has_database
+from rewinddb.storage.rocks import RocksReader, has_database
+from rewinddb.storage.rocks_errors import damage_error
 from rewinddb.storage.rocks_options import RocksSettings
 
 SETTINGS: Final = RocksSettings(cache_bytes=8 << 20)

@@ -18,7 +18,7 @@ from typing import Final
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.storage.manifest import CURRENT
-from rewinddb.storage.rocks import damage_error
+from rewinddb.storage.rocks_errors import damage_error
 
 MAX_ATTEMPTS: Final = 1000
 _NO_HARD_LINKS: Final = (errno.EPERM, errno.EXDEV, errno.ENOTSUP, errno.ENOSYS, errno.EMLINK)

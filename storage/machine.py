@@ -49,23 +49,23 @@ from rewinddb.model.effect_types import (
     named,
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
-from rewinddb.model.index_function import IndexFunction, lists_omitted_rows
+from rewinddb.model.index_function import IndexFunction
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
 from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
+from rewinddb.storage.index_builds import IndexBuilds
 from rewinddb.storage.layout import (
     PREFIX_BYTES,
     count_key,
-    omitted_key,
     ready_key,
     sindex_prefix,
     table_prefix,
 )
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
-from rewinddb.storage.sindex import IndexedTable, OmittedRows, Sindex, SindexBuilder, has_omitted_rows
+from rewinddb.storage.sindex import IndexedTable, Sindex
 from rewinddb.storage.stored_state import StoredState
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
@@ -172,13 +172,12 @@ class Machine:
         self._sindexes.clear()
         self._sindexes.update(state.sindexes)
         self.store.readiness_changed()
-        self._builder = SindexBuilder(engine, self._clock, self._index_is_ready)
-        self._omitted_builder = SindexBuilder(engine, self._clock, self._omitted_rows_are_listed)
+        self.builds = IndexBuilds(self, self._clock)
         for sindex in state.sindexes.values():
             if not sindex.is_ready:
-                self._builder.add(sindex)
+                self.builds.add(sindex)
         for sindex in state.unlisted:
-            self._omitted_builder.add(sindex)
+            self.builds.add_unlisted(sindex)
         self._staged = WriteSet()
         self._staged_bytes = 0
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
@@ -461,7 +460,7 @@ class Machine:
     def _update_indexes(self, table: IndexedTable, primary_key: bytes, old: bytes | None, new: bytes | None) -> None:
         touched = table.touched(old, new)
         for sindex in touched:
-            if sindex.function is None and not self._compile_index(sindex):
+            if sindex.function is None and not self.compile_index(sindex):
                 self._rebuild_indexes(table)
                 return
         table.update_entries(self._staged.rows, touched, primary_key, old, new)
@@ -473,8 +472,7 @@ class Machine:
                 sindex.is_ready = False
                 sindex.restart()
                 self.store.readiness_changed()
-                self._builder.add(sindex)
-                self._omitted_builder.forget(sindex.index_id)
+                self.builds.add(sindex)
                 self._staged.delete(ready_key(sindex.index_id))
 
     def _seal(self, applied_index: int, has_packed_rows: bool = False) -> None:
@@ -676,9 +674,9 @@ class Machine:
             self._sindexes[index.index_id] = sindex
             indexed.sindexes.append(sindex)
             if sindex.is_ready:
-                self._require_omitted_rows(sindex, index)
+                self.builds.require_omitted_rows(sindex, index)
             else:
-                self._builder.add(sindex)
+                self.builds.add(sindex)
         self.store.readiness_changed()
 
     # --- secondary indexes
@@ -687,23 +685,13 @@ class Machine:
         sindex = Sindex(table_id, index_id)
         self._sindexes[index_id] = sindex
         self._tables[table_id].sindexes.append(sindex)
-        self._builder.add(sindex)
-
-    def require_omitted_rows(self, sindex: Sindex) -> None:
-        """Makes `build_step` list the rows that a ready index omits, unless they are known."""
-        self._require_omitted_rows(sindex, self.catalog.index(sindex.index_id)[1])
-
-    def _require_omitted_rows(self, sindex: Sindex, index: Index) -> None:
-        marker = omitted_key(sindex.index_id)
-        if lists_omitted_rows(index.definition) and not has_omitted_rows(index, self.engine.get(marker)):
-            self._omitted_builder.add(OmittedRows(sindex.table_id, sindex.index_id))
+        self.builds.add(sindex)
 
     def _detach_sindex(self, index_id: int) -> Sindex:
-        self._builder.forget(index_id)
-        self._omitted_builder.forget(index_id)
+        self.builds.forget(index_id)
         return self._sindexes.pop(index_id)
 
-    def _compile_index(self, sindex: Sindex) -> bool:
+    def compile_index(self, sindex: Sindex) -> bool:
         """Compiles a secondary index's function. Returns False if no `index_function` factory is set."""
         if self.index_function is None:
             return False
@@ -711,49 +699,21 @@ class Machine:
         self._tables[sindex.table_id].set_function(sindex, self.index_function(table, index))
         return True
 
+    @property
+    def can_build(self) -> bool:
+        return self.index_function is not None
+
     def build_step(self, budget_s: float = 0.002) -> bool:
         """Builds secondary indexes for about `budget_s` seconds, and at least one chunk. Returns whether work remains.
 
         Call between applies, on the same thread. Does nothing while no index functions are set.
         """
-        if self.has_partial_entry:
-            return True
-        builder = self._next_builder()
-        if self.index_function is None:
-            return False
-        return builder.step(budget_s, self._compile_index) or self.lacks_omitted_rows
+        return self.builds.step(budget_s)
 
-    def _next_builder(self) -> SindexBuilder:
-        return self._builder if self._builder.waiting else self._omitted_builder
-
-    @property
-    def lacks_omitted_rows(self) -> bool:
-        """Whether the rows that some ready index omits are still to be listed."""
-        return bool(self._omitted_builder.waiting)
-
-    def next_build_chunk(self) -> tuple[bytes, bytes, int] | None:
-        """The (low, high, row limit) that the next `build_step` reads first, if any."""
-        builder = self._next_builder()
-        return builder.next_chunk() if builder.waiting else None
-
-    @property
-    def indexes_waiting(self) -> list[int]:
-        """The ids of the secondary indexes that are not ready, in the order in which they are built."""
-        return [*self._builder.deferred, *self._builder.waiting]
-
-    @property
-    def index_builder(self) -> SindexBuilder:
-        """The builder for the current engine."""
-        return self._builder
-
-    def _index_is_ready(self, sindex: Sindex) -> None:
+    def index_is_ready(self, sindex: Sindex) -> None:
         self.store.readiness_changed()
         if self.on_index_ready is not None:
             self.on_index_ready(sindex.index_id)
-
-    def _omitted_rows_are_listed(self, sindex: Sindex) -> None:
-        if not self.lacks_omitted_rows:  # once for all indexes, since readers then load a new checkpoint
-            self._index_is_ready(sindex)
 
     # --- durability
 

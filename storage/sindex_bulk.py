@@ -44,7 +44,7 @@ class BulkIndexBuild:
     def __init__(self, machine: Machine, index_ids: Iterable[int], max_deferred_bytes: int = MAX_DEFERRED_BYTES):
         self._machine = machine
         self._engine = cast(RocksEngine, machine.engine)
-        self._builder = machine.index_builder
+        self._builder = machine.builds.builder
         self._deferred = DeferredEntries(max_deferred_bytes)
         self._sindexes = [self._builder.defer(index_id, self._deferred) for index_id in index_ids]  # until complete
         self._paths: deque[Path] = deque()
@@ -58,8 +58,8 @@ class BulkIndexBuild:
     @property
     def is_obsolete(self) -> bool:
         """Whether the build cannot go on: an index was dropped, the state was replaced, or too many rows changed."""
-        is_current = all(sindex.index_id in self._machine.index_builder.deferred for sindex in self._sindexes)
-        return not is_current or self._machine.index_builder is not self._builder or self._deferred.has_overflowed
+        is_current = all(sindex.index_id in self._machine.builds.builder.deferred for sindex in self._sindexes)
+        return not is_current or self._machine.builds.builder is not self._builder or self._deferred.has_overflowed
 
     def set_progress(self, share: float) -> None:
         """Sets the progress that `index_status` shows, from 0 to 1."""
@@ -123,7 +123,7 @@ class BulkIndexBuild:
         for sindex in completed:
             self._builder.complete(sindex)
             if sindex.index_id in self._lacking_omitted:
-                self._machine.require_omitted_rows(sindex)
+                self._machine.builds.require_omitted_rows(sindex)
         return not self.is_complete
 
     def _markers(self, sindexes: list[Sindex]) -> dict[bytes, bytes | None]:

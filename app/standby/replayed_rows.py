@@ -119,7 +119,7 @@ class ReplayedRows:
             if replay.entries:
                 time_ms = replay.time_ms or self.position.time_ms
                 self._update(log_index=replay.log_index, raft_term=replay.raft_term, time_ms=time_ms)
-            if machine.indexes_waiting:
+            if machine.builds.waiting:
                 self._flush_and_close()
                 check_and_build_indexes(self._files.rows, machine.catalog, self._progress)
         if errors:

@@ -55,7 +55,7 @@ def _resources():
     from rewinddb.server.data.live.query import LiveMemory, LiveQuery
     from rewinddb.server.data.transactions import Transactions
     from rewinddb.server.data.write_order import WriteOrder
-    from rewinddb.storage.rocks import RocksView
+    from rewinddb.storage.rocks_views import RocksView
     from rewinddb.storage.rows import LiveStore
 
     counters = {

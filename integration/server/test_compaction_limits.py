@@ -16,13 +16,13 @@ def test_compaction_does_not_take_all_files_over_one_older_file(tmp_path):
     rng = random.Random(1)
     engine = RocksEngine(tmp_path, RocksSettings(cache_bytes=8 * MIB, room_bytes=lambda: 60 * MIB))
     for prefixes, megabytes in (((b"ra", b"rz"), 8), ((b"rm",), 24)):
-        engine.allow_compactions(is_allowed=False)
+        engine.governor.allow_compactions(is_allowed=False)
         for _ in range(megabytes):
             changes = WriteSet()
             changes.rows = {rng.choice(prefixes) + rng.randbytes(8): rng.randbytes(10_000) for _ in range(100)}
             engine.write(changes, engine.applied_index + 1)
             engine.flush()
-        engine.allow_compactions(is_allowed=True)
+        engine.governor.allow_compactions(is_allowed=True)
         wait_until(lambda: sum(file.size_bytes for file in engine.files() if file.level < 6) <= 6 * MIB)
     engine.close()
     inputs = re.findall(r'"files_L5".*"files_L6".*"input_data_size": (\d+)', (tmp_path / "LOG").read_text())

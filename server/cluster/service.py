@@ -265,7 +265,7 @@ class ClusterService:
             timers=self._timers,
             details=lambda: server_details(server_info()),
             disk=self._disk,
-            indexes_waiting=lambda: len(self._machine.indexes_waiting),
+            indexes_waiting=lambda: len(self._machine.builds.waiting),
             storage_status=self._storage_status,
             propose=propose,
             on_removed=self._on_fatal,

@@ -169,8 +169,8 @@ class DiskSpaceMonitor:
         if self.machine.failures == self._failures:
             self.machine.is_waiting = False  # no more retries: a snapshot has replaced these rows
         self._failures = self.machine.failures
-        self._engine.on_growth = self.measure_soon
-        self._engine.fit_compactions()
+        self._engine.governor.on_growth = self.measure_soon
+        self._engine.governor.fit_compactions()
         usage = self._disk.usage
         usage.storage_bytes, usage.log_bytes = self._engine.sizes()["file_bytes"], self._log_bytes()
         self._measure()
@@ -193,17 +193,17 @@ class DiskSpaceMonitor:
         RocksDB starts one compaction after the other, and they free nothing while a checkpoint links their input. Ten
         of 4 MB, of which each fits, then take 40 MB within a third of a second, with no write to cause a check.
         """
-        if not self._is_watching and self._engine.starts_compactions:
-            lasts_s = self._engine.room_bytes() / COMPACTED_BYTES_PER_S
+        if not self._is_watching and self._engine.governor.starts_compactions:
+            lasts_s = self._engine.governor.room_bytes() / COMPACTED_BYTES_PER_S
             if lasts_s < 1:
                 self._is_watching = True
                 self._later(max(MIN_WATCH_S, lasts_s), self._check_compactions)
 
     def _check_compactions(self) -> None:
         self._is_watching = False
-        if self._engine.starts_compactions:
+        if self._engine.governor.starts_compactions:
             if self._engine.sizes()["running_compactions"]:  # smaller sizes can start a flush, which needs space too
-                self._engine.fit_compactions()
+                self._engine.governor.fit_compactions()
             self._watch_compactions()
 
     def _measure(self) -> None:
@@ -219,7 +219,7 @@ class DiskSpaceMonitor:
         usable_bytes = self.free_bytes + self._log_bytes()
         flusher.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, usable_bytes // FLUSH_DIVISOR))
         levels = self._space.levels
-        left_bytes = max(0, self.free_bytes - self._store.queued_bytes - self._engine.memtable_bytes)
+        left_bytes = max(0, self.free_bytes - self._store.queued_bytes - self._engine.governor.memtable_bytes)
         is_waiting = self._store.is_out_of_space or self.machine.is_waiting
         if is_waiting and not self._node.is_leader:
             self._node.fail_reads(f"{self._disk_name} is full.")

@@ -159,7 +159,7 @@ class DiskReads:
 
     def plan_index_build(self) -> Load | None:
         """Plans the load of an index build's next chunk, even a cached one, unless the disk is fast."""
-        chunk = self._machine.next_build_chunk() if self.is_slow else None
+        chunk = self._machine.builds.next_chunk() if self.is_slow else None
         if chunk is None:
             return None
         return self._load(self._prefetcher.range_jobs(*chunk)) or (lambda done: done(None))

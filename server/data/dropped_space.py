@@ -87,7 +87,7 @@ class DroppedSpaceCollector:
     @property
     def _may_free(self) -> bool:
         engine = cast(RocksEngine, self._machine.engine)
-        return engine.allows_compactions and bool(self._machine.dropped or self._dead)
+        return engine.governor.allows_compactions and bool(self._machine.dropped or self._dead)
 
     def _start_if_due(self) -> None:
         machine, now_s = self._machine, self._seconds()
@@ -101,7 +101,7 @@ class DroppedSpaceCollector:
             self._due_s = None if self._due_s is None else now_s
         if self._due_s is None or not self._freeing.is_due or machine.has_partial_entry:
             return
-        if not engine.allows_compactions:  # one that met damage would stop all writes
+        if not engine.governor.allows_compactions:  # one that met damage would stop all writes
             return
         if now_s >= self._due_s or self._is_short() or self._disk.is_low:
             self._due_s = None
@@ -139,9 +139,9 @@ class DroppedSpaceCollector:
         return estimate_live_bytes(engine, rows)
 
     async def _free(self, engine: RocksEngine) -> None:
-        ranges, files, room = _ranges(self._dead, self._live_prefixes()), engine.files(), engine.room_bytes()
+        ranges, files, room = _ranges(self._dead, self._live_prefixes()), engine.files(), engine.governor.room_bytes()
         errors, file_bytes = engine.sizes()["background_errors"], sum(file.size_bytes for file in files)
-        needed = freeing_bytes(files, engine.base_level, ranges)
+        needed = freeing_bytes(files, engine.governor.base_level, ranges)
         fits, may_be_cancelled = needed <= room, errors and room < file_bytes
         self._is_stuck = True
         if self._has_failed and not fits:

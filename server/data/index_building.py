@@ -57,7 +57,7 @@ class IndexBuildScheduler:
 
     def _step(self) -> None:
         self._call = None
-        if self._is_disk_full() and self._machine.next_build_chunk() is not None:
+        if self._is_disk_full() and self._machine.builds.next_chunk() is not None:
             self._call = self._reactor.callLater(SPACE_RETRY_S, self._step)
         else:
             self._guard(self._load_or_build)
@@ -77,7 +77,7 @@ class IndexBuildScheduler:
 
     def _skip_deleted_rows(self) -> None:
         """Reads the next chunk in a fiber. The engine remembers where its rows are, so the next read is fast."""
-        if (chunk := self._machine.next_build_chunk()) is not None:
+        if (chunk := self._machine.builds.next_chunk()) is not None:
             self._machine.engine.scan_chunk(*chunk)
 
     def _skipped(self, outcome: object) -> None:

@@ -55,7 +55,7 @@ class OldFileRewriter:
 
     def tick(self) -> None:
         engine = cast(RocksEngine, self._machine.engine)
-        if engine is not self._settled and engine.allows_compactions and self._task.is_due:
+        if engine is not self._settled and engine.governor.allows_compactions and self._task.is_due:
             self._task.start(self._rewrite_some, engine)
 
     async def _rewrite_some(self, engine: RocksEngine) -> None:
@@ -68,7 +68,7 @@ class OldFileRewriter:
         deepest = max(file.level for file in old)
         chosen = sorted(file for file in old if file.level == deepest)[-FILES_AT_ONCE:]  # rows, before index entries
         ranges = [(chosen[0].first_key, max(file.last_key for file in chosen))]
-        if ROOM_FACTOR * rewrite_bytes(files, ranges) > engine.room_bytes():
+        if ROOM_FACTOR * rewrite_bytes(files, ranges) > engine.governor.room_bytes():
             self._task.postpone(RETRY_S)
             return
         log.info("rewriting %d of the %d storage files of an earlier version, to save memory", len(chosen), len(old))

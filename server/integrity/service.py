@@ -170,7 +170,7 @@ class IntegrityService:
 
     def update_compactions(self) -> None:
         """Allows compactions unless the rows are damaged: one that met the damage would stop all writes."""
-        self._condition.engine.allow_compactions(self._health.damage is None)
+        self._condition.engine.governor.allow_compactions(self._health.damage is None)
 
     def _health_changed(self) -> None:
         server, finding = self._server, self._health.damage

@@ -74,7 +74,7 @@ class ServerCollector(Collector):
         text = "Durations of the log's completed syncs."
         yield HistogramMetricFamily("rewinddb_log_sync_duration_seconds", text, buckets, syncs.total_s)
         yield _gauge("is_leader", "Whether this server is the leader.", int(node.is_leader))
-        yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.indexes_waiting))
+        yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.builds.waiting))
         atomic = self._context.replica.transactions.counters
         yield CounterMetricFamily(
             "rewinddb_atomic_attempts", "Attempts of atomic queries, including retries.", value=atomic.attempts

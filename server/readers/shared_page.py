@@ -12,7 +12,7 @@ import tempfile
 from typing import Final
 
 PAGE_BYTES: Final = 8192
-APPLIED, TERM, SOFT, LEASE, TERMS_VERSION, TIME = range(6)
+APPLIED, TERM, SOFT, LEASE, TERMS_VERSION, TIME, MEMORY_LIMIT = range(7)
 """The fixed slots.
 
 APPLIED, TERM: The last entry visible to the server's own reads, and its raft_term.
@@ -20,6 +20,7 @@ SOFT: The last acknowledged soft write.
 LEASE: The lease expiry (`os_calls.boot_ns`), before which no other server can have acknowledged a write.
 TERMS_VERSION: The number of term updates sent. A reader must have received all before it reads further in the log.
 TIME: The offset from `os_calls.boot_ns` to the log clock.
+MEMORY_LIMIT: That of all processes together, which follows their container's. 0 until the server has set it.
 """
 
 SHARED: Final = 8

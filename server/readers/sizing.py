@@ -19,7 +19,7 @@ from rewinddb.conf.settings import Settings
 from rewinddb.operating_system.control_groups import core_count
 from rewinddb.proxy.query_guard import MemoryUsage
 from rewinddb.server.host.memory import ProcessMemory, available_bytes, cache_size
-from rewinddb.server.readers.shared_page import MEMORY, SharedPage
+from rewinddb.server.readers.shared_page import MEMORY, MEMORY_LIMIT, SharedPage
 
 MAX_AUTO_READERS: Final = 7  # maximum for "auto", since each reader also applies all writes
 MIN_CACHE_BYTES: Final = 100 << 20
@@ -93,7 +93,7 @@ class SharedMemoryBudget:
         self._slot = MEMORY + slot
         self._end = MEMORY + count
         self._total_bytes = total_bytes
-        self._share_bytes = total_bytes // count
+        self._count = count
 
     def used_bytes(self) -> int:
         """Measures this process's memory use and publishes it to the others."""
@@ -105,7 +105,8 @@ class SharedMemoryBudget:
         """This process's current limit."""
         slots = self._slots
         others = sum(slots[MEMORY : self._end]) - slots[self._slot]
-        return max(self._share_bytes, self._total_bytes - others)
+        total_bytes = slots[MEMORY_LIMIT] or self._total_bytes
+        return max(total_bytes // self._count, total_bytes - others)
 
 
 class MemoryPlan:

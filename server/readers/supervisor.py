@@ -36,7 +36,7 @@ from rewinddb.server.readers.publishing import StatePublisher
 from rewinddb.server.readers.read_load import ConnectionBurstDetector, ReadLoadDetector
 from rewinddb.server.readers.reader_handle import ForwarderFactory, ReaderHandle
 from rewinddb.server.readers.scan_peer import ScanPeer
-from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY
+from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY, MEMORY_LIMIT
 from rewinddb.server.readers.sizing import MemoryPlan, has_hard_links
 from rewinddb.server.system_tables import ServerInfo
 from rewinddb.storage.damage import SUSPICIONS
@@ -167,6 +167,7 @@ class ReaderSupervisor:
         """Starts readers once they are needed, rebalances connections and kills hung readers. Call every second."""
         if not self._is_started:
             return
+        self._slots[MEMORY_LIMIT] = self._plan.process.max_bytes
         has_lease = self._slots[LEASE] > 0
         self._bursts.update()
         if self.read_load is not None:

@@ -69,6 +69,7 @@ def test_vault_listing(vault: Vault) -> None:
         name = f"image-{log_index}"
         stored = bytes_in(vault, f"images/{name}")
         sizes = {"rows": rows, "bytes": rows * ROW_BYTES, "stored_bytes": stored, "index_bytes": 0}
+        sizes |= {"kept_tables": []}
         fields = {"image": name, "log_index": log_index, "time_ms": log_index * 1000, "parent": None}
         fields |= {"kind": "full", "depends_on": None, "damage": None}
         return {**fields, **sizes, "tables": list(tables), **more}

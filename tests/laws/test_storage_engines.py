@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from rewinddb.model.keys import after_prefix
-from rewinddb.storage import rocks
+from rewinddb.storage import rocks, rocks_views
 from rewinddb.storage.engine import Reader, View, WriteSet, scan
 from rewinddb.storage.rocks import RocksEngine, RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
@@ -190,7 +190,8 @@ class EnginesThatRememberGaps(Engines):
 
     def __init__(self) -> None:
         self._slowness = pytest.MonkeyPatch()
-        self._slowness.setattr(rocks, "MAX_SKIPS", 12)
+        for module in (rocks, rocks_views):
+            self._slowness.setattr(module, "MAX_SKIPS", 12)
         super().__init__()
 
     def teardown(self) -> None:

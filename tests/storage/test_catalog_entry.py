@@ -90,7 +90,7 @@ def test_large_entry_is_atomic_and_equals_single_effects(engine, seed):
     assert len(seen) > 2 and all(seen)
     assert (content(machine.catalog), stored(engine)) == after
     assert sorted(map(repr, reported)) == sorted(map(repr, expected))
-    assert machine.indexes_waiting == model.machine.indexes_waiting and not machine.has_partial_entry
+    assert machine.builds.waiting == model.machine.builds.waiting and not machine.has_partial_entry
 
 
 def test_large_drop_survives_a_stall_and_writes_few_ranges(monkeypatch):

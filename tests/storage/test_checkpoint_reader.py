@@ -198,7 +198,7 @@ def test_machine_switches_engine(log: AppliedLog, image: CheckpointReader, tmp_p
     assert store.get(1, b"00001") == store.get_many(1, [b"00001"])[0] is not None
     with pytest.raises(ReqlOpFailedError):
         store.get(7, b"k")
-    assert machine.applied_index == image.applied_index and machine.indexes_waiting == [3]
+    assert machine.applied_index == image.applied_index and machine.builds.waiting == [3]
     log.add(put(1, b"new", id="new", n=1))
     log.build()
     assert store.count(1) == 3001 and store.index_ready(3)

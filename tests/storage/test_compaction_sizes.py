@@ -64,7 +64,7 @@ def test_no_compaction_starts_without_room(tmp_path):
     assert [file.level for file in engine.files()] == [0] * 35
     assert engine.checkpoint(tmp_path / "checkpoint") == 35
     room[0] = 10 * MIB
-    engine.fit_compactions()
+    engine.governor.fit_compactions()
     engine.close()
     assert "disable_auto_compactions=false" in max(tmp_path.glob("OPTIONS-*")).read_text()
 
@@ -72,10 +72,10 @@ def test_no_compaction_starts_without_room(tmp_path):
 def test_periodic_checks_do_not_postpone_those_of_writes(tmp_path):
     engine = RocksEngine(tmp_path, RocksSettings(cache_bytes=8 * MIB, room_bytes=lambda: 16 * MIB, compacts=False))
     checked_at = []
-    engine.on_growth = lambda: checked_at.append(engine.applied_index)
+    engine.governor.on_growth = lambda: checked_at.append(engine.applied_index)
     for _ in range(35):  # 3.5 MB, with a check after each sixteenth of the room
         flush_rows(engine, random.Random(1), 1)
-        engine.fit_compactions()
+        engine.governor.fit_compactions()
     engine.close()
     assert len(checked_at) in (3, 4)
 

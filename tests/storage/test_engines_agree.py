@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.model.keys import after_prefix
-from rewinddb.storage import rocks
+from rewinddb.storage import rocks, rocks_views
 from rewinddb.storage.engine import Reader, WriteSet, scan
 from rewinddb.storage.layout import prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.rocks import STEPPED_ROWS, RocksEngine, RocksReader
@@ -63,6 +63,7 @@ def test_reads_match_sorted_dict(
     rng = random.Random(seed)
     if has_gaps:
         monkeypatch.setattr(rocks, "MAX_SKIPS", 12)
+        monkeypatch.setattr(rocks_views, "MAX_SKIPS", 12)
     engine, model = RocksEngine(tmp_path / "db", settings), MemoryEngine()
     views = (engine.view(), model.view())
     for number in range(1, 40):

@@ -294,6 +294,6 @@ def test_engine_switch_resets_all_state() -> None:
     machine = log.machine
     machine.switch(other.machine.engine)
     assert machine.store.replaced(1, 0) == Machine(machine.engine).store.replaced(1, 0) == (3, {})
-    assert not machine.store.index_ready(3) and machine.indexes_waiting == []
+    assert not machine.store.index_ready(3) and machine.builds.waiting == []
     log.add(put(2, b"late", n=1), delete(1, b"b"))
     assert tables_of(machine) == {1: {}}

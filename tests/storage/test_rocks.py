@@ -22,7 +22,8 @@ from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.engine_caches import STEP_BYTES
 from rewinddb.storage.layout import CATALOG_HIGH, CATALOG_LOW, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader, convert_error
+from rewinddb.storage.rocks import FORMAT_KEY, FORMAT_VERSION, PAUSES_S, RocksEngine, RocksReader
+from rewinddb.storage.rocks_errors import convert_error
 from rewinddb.storage.rocks_options import RocksSettings
 from tests.platforms import needs_linux
 from tests.storage.storage_log import NEW_DATABASE, AppliedLog, index_function, new_table
@@ -387,7 +388,7 @@ def test_checkpoint_is_refused_when_compactions_lag(
 
 def test_checkpoint_is_not_refused_for_compactions_that_are_disabled(engine: RocksEngine, tmp_path: Path) -> None:
     """A single server takes its first checkpoint before it allows them, whatever backlog its last run has left."""
-    engine.allow_compactions(is_allowed=False)
+    engine.governor.allow_compactions(is_allowed=False)
     for index in range(1, rocks.SLOWDOWN_FILES + 1):
         engine.write(rows_of(1), index)
         engine.flush()

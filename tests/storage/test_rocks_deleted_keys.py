@@ -9,7 +9,7 @@ import pytest
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.scan_pause import LongScan, give_up, with_pause
-from rewinddb.storage import rocks
+from rewinddb.storage import rocks_views
 from rewinddb.storage.engine import WriteSet, may_have_keys
 from rewinddb.storage.layout import prefix_end, table_prefix
 from rewinddb.storage.rocks import RocksEngine, RocksReader
@@ -63,8 +63,8 @@ def numbered(total):
 @pytest.mark.parametrize("kind", KEYS)
 @pytest.mark.parametrize("seed", range(5))
 def test_scan_returns_the_state_at_its_start_whatever_is_written_in_its_pauses(both, seed, kind, monkeypatch):
-    monkeypatch.setattr(rocks, "WINDOW_S", (60, 0, 60)[seed % 3])  # with and without the far-reaching iterator
-    monkeypatch.setattr(rocks, "MIN_GAP_S", (-1, 60)[seed % 2])
+    monkeypatch.setattr(rocks_views, "WINDOW_S", (60, 0, 60)[seed % 3])  # with and without the far-reaching iterator
+    monkeypatch.setattr(rocks_views, "MIN_GAP_S", (-1, 60)[seed % 2])
     rng = random.Random(seed)
     keys = [table_prefix(rng.choice((1, 2, 2, 2, 3))) + KEYS[kind](rng, at) for at in range(3000)]
     both.leave(keys, rng.sample(keys, rng.choice((0, 5, 20))))
@@ -86,7 +86,7 @@ def test_scan_returns_the_state_at_its_start_whatever_is_written_in_its_pauses(b
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_pauses_grow_with_the_deleted_keys_and_only_the_first_scan_has_them(both, reverse, monkeypatch):
-    monkeypatch.setattr(rocks, "WINDOW_S", 0)  # as with large rows
+    monkeypatch.setattr(rocks_views, "WINDOW_S", 0)  # as with large rows
     keys = numbered(4000)
     both.leave(keys, [keys[2000]])
     for least, most in ((2 * len(keys) // MAX_SKIPS, len(keys) // 4), (0, 0)):
@@ -106,14 +106,14 @@ def test_scan_that_cannot_pause_gives_up(both):
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_small_rows_that_a_deletion_has_left_are_found_without_windows(both, reverse, monkeypatch):
-    monkeypatch.setattr(rocks, "WINDOW_S", 60)
+    monkeypatch.setattr(rocks_views, "WINDOW_S", 60)
     keys = numbered(3000)
     both.leave(keys, kept := keys[150::300])
     assert with_pause(give_up, both.engine.scan_chunk, LOW, HIGH, 10, reverse)[0] == sorted(kept, reverse=reverse)
 
 
 def test_short_runs_become_no_gaps(both, monkeypatch):
-    monkeypatch.setattr(rocks, "WINDOW_S", 0)
+    monkeypatch.setattr(rocks_views, "WINDOW_S", 0)
     keys = numbered(700)
     both.leave(keys, [keys[at] for at in (200, 201, 210, 500, 501)])
     both.engine.scan_chunk(LOW, HIGH, 10)

@@ -111,7 +111,7 @@ def test_build_is_sliced_while_rows_change(engine: Engine) -> None:
     progress = [store.index_progress(2)]
     number = 0
     while machine.build_step(1.0):
-        assert not store.index_ready(2) and machine.indexes_waiting == [2]
+        assert not store.index_ready(2) and machine.builds.waiting == [2]
         progress.append(store.index_progress(2))
         number += 1
         at_cursor = max((key for _, key in entries(log)), default=b"9999")
@@ -192,7 +192,7 @@ def test_drop_during_build(engine: Engine) -> None:
     log.add(*(put(1, b"%04d" % n, id=n, n=n % 10) for n in range(50)), new_index(1, 2, "n"), new_index(1, 3, "id"))
     assert log.machine.build_step(1.0)
     log.add((Kind.DROP_INDEX, 1, 2))
-    assert entries(log) == [] and log.machine.indexes_waiting == [3]
+    assert entries(log) == [] and log.machine.builds.waiting == [3]
     assert log.machine.build_step(1.0)
     log.add((Kind.DROP_TABLE, 1))
     assert not log.machine.build_step()
@@ -211,7 +211,7 @@ def test_build_waits_for_index_functions(engine: Engine) -> None:
     assert not log.machine.store.index_ready(2)
     assert not log.machine.build_step()
     log.machine = Machine(engine, index_function)
-    assert log.machine.indexes_waiting == [2]
+    assert log.machine.builds.waiting == [2]
     log.build()
     assert entries(log) == expected(log) and len(entries(log)) == 2
 
@@ -341,13 +341,13 @@ def test_staggered_builds_match_rows_up_to_cursor(engine: Engine, seed: int) -> 
     machine = Machine(engine, index_function, Clock())
     log = table_of_rows(machine, 150)
     index_id = 1
-    while index_id < 6 or machine.indexes_waiting:
+    while index_id < 6 or machine.builds.waiting:
         if index_id < 6 and rng.random() < 0.4:
             index_id += 1
             field = rng.choice(["n", "m", "tags"])
             log.add(new_index(1, index_id, field, multi=field == "tags"))
-        if rng.random() < 0.05 and machine.indexes_waiting:
-            log.add((Kind.DROP_INDEX, 1, rng.choice(machine.indexes_waiting)))
+        if rng.random() < 0.05 and machine.builds.waiting:
+            log.add((Kind.DROP_INDEX, 1, rng.choice(machine.builds.waiting)))
         for _ in range(rng.randrange(4)):
             key = rng.randrange(160)
             if rng.random() < 0.3:
@@ -355,7 +355,7 @@ def test_staggered_builds_match_rows_up_to_cursor(engine: Engine, seed: int) -> 
             else:
                 log.add(put(1, b"%04d" % key, id=key, n=rng.randrange(10), m=rng.randrange(9), tags=[key % 4]))
         machine.build_step(float(rng.randrange(1, 9)))
-        waiting = machine.indexes_waiting
+        waiting = machine.builds.waiting
         for index in machine.catalog.tables[1].indexes.values():
             sindex = machine._sindexes[index.index_id]
             passed = [(e, key) for e, key in expected(log, index.index_id) if sindex.is_ready or key <= sindex.cursor]

@@ -68,7 +68,7 @@ def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_
         return index_function(table, index)._replace(keys_or_omitted=None)
 
     with closing(Machine(rocks.RocksEngine(tmp_path), earlier_function)) as machine, monkeypatch.context() as patch:
-        assert not machine.lacks_omitted_rows
+        assert not machine.builds.lacks_omitted_rows
         patch.setattr(rocks, "APPLIED_BYTES", 8)
         write(SmallWorld(machine), rng, model, 100)
 
@@ -76,7 +76,7 @@ def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_
         assert reader.get(omitted_key(INDEX_ID)) is None
     with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
         world, earlier_view = SmallWorld(machine), machine.store.view()
-        assert machine.store.index_ready(INDEX_ID) and machine.lacks_omitted_rows
+        assert machine.store.index_ready(INDEX_ID) and machine.builds.lacks_omitted_rows
         while machine.build_step(0):
             write(world, rng, model, 30)
         assert omitted(machine.store) == sorted((key, kind) for key, kind in model.items() if kind)

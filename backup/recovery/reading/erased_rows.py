@@ -177,7 +177,7 @@ def remove_erased(
             _delete_rows(engine, found, bool(index_ids))
             if wipes:
                 keys = [table_prefix(table_id) + key for table_id, key in found]
-                built = map(sindex_prefix, index_ids.difference(machine.indexes_waiting))
+                built = map(sindex_prefix, index_ids.difference(machine.builds.waiting))
                 ranges = [(key, key + b"\0") for key in keys] + [(prefix, prefix_end(prefix)) for prefix in built]
                 wipe_deleted(engine, sorted(ranges), spare_bytes)
     return found

@@ -50,7 +50,7 @@ class RestoredIndexBuilds:
             for database in scratch_databases(machine.catalog)
             for table in database.tables.values()
             for index in table.indexes.values()
-            if index.index_id in machine.index_builder.waiting
+            if index.index_id in machine.builds.builder.waiting
         }
         if rows_by_index and sum(rows_by_index.values()) >= MIN_ENTRIES:
             index_ids = list(rows_by_index)

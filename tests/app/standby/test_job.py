@@ -44,7 +44,8 @@ from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity import check
 from rewinddb.storage.checking import open_checked
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from rewinddb.storage.rocks import RocksEngine, convert_error
+from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks_errors import convert_error
 from tests.backup.chain_history import BASE
 from tests.backup.indexed_history import IndexedHistory
 from tests.backup.random_history import CLUSTER

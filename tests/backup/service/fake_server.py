@@ -172,6 +172,7 @@ class DiskLog(InstantLog):
         self.store = store
 
     raft_term = 1
+    core: Any = SimpleNamespace(others=())
 
     @property
     def last_index(self) -> int:

@@ -140,6 +140,7 @@ def test_leader_takes_the_backup_if_the_member_is_lost(members):
 def test_backup_fails_without_the_lease(members, monkeypatch):
     leader = members.leader
     monkeypatch.setattr(archive_job, "POLL_INTERVAL_S", 0.01)
+    monkeypatch.setattr(type(leader.log.core), "has_lease", True)  # or the other writer could be its successor
     [own] = (leader.path / "main" / "writers").iterdir()
     own.rename(own.with_name(f"{9:08x}-{7:016x}-{1:08x}"))
     leader.ask(r.table("t").insert({"id": 5}))

@@ -8,6 +8,7 @@ from rethinkdb import r
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.metrics import BackupCollector
 from rewinddb.backup.service.recovery_window import restorable_table
+from rewinddb.backup.service.restore.writing import ScratchTables
 from rewinddb.backup.service.service import LIST_RETRY_S
 from rewinddb.backup.service.summary import decode_summary, encode_summary
 from rewinddb.backup.service.vault_inventory import LIST_INTERVAL_S
@@ -352,8 +353,7 @@ def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     world = world.again()
     assert [database.uuid for database in scratch_databases(world.machine.catalog)] == [leftover]
     world.apply((Kind.CREATE_DATABASE, running, f"{SCRATCH_NAME}2"))
-    restoring = type("Restoring", (), {"scratch_uuid": running})()
-    world.service.restores._tables = restoring
+    world.service.restores._scratch = ScratchTables(running)
     world.until(lambda: [database.uuid for database in scratch_databases(world.machine.catalog)] == [running])
     assert 900 not in world.machine.catalog.tables
     assert "t" in world.ask(r.table_list())
@@ -466,10 +466,10 @@ def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     seen, swept, send = [], threading.Event(), ThreadWorker.say
 
     def sweep_again(_):
-        running = world.service.restores._tables
+        running = world.service.restores._scratch
         under_way = [database.uuid for database in scratch_databases(world.machine.catalog)]
         if running is not None and under_way:
-            seen.append(under_way == [running.scratch_uuid])
+            seen.append(under_way == [running.uuid])
             world.service.restores._has_swept = False
             world.service.restores.tick()
             swept.set()

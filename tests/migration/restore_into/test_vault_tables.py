@@ -108,7 +108,7 @@ def test_recovery_target_is_served_from_a_temporary_copy(source, tmp_path, monke
         def run(self):
             served.append(self)
             machine = Machine(RocksEngine(self.folder.rows, RocksSettings(cache_bytes=8 << 20)), index_function)
-            assert machine.indexes_waiting == [] and len(machine.catalog.tables) == 2
+            assert machine.builds.waiting == [] and len(machine.catalog.tables) == 2
             machine.close()
             return 7
 

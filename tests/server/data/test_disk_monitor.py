@@ -43,7 +43,8 @@ class World:
         )
         self.set_shortage("")
         self.is_gone, self.fatal = False, []
-        self.engine = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
+        governor = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
+        self.engine = SimpleNamespace(governor=governor)
         self.engine.sizes = lambda: {"running_compactions": 1, "file_bytes": 0}
         self.clock = Clock()
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
@@ -204,8 +205,8 @@ def test_job_gets_time_to_delete_the_scratch_files_that_caused_a_shortage(tmp_pa
 
 def test_unwritten_data_counts_as_used_and_deletions_leave_half_of_the_reserve():
     world = World()
-    world.free, world.engine.memtable_bytes, world.store.queued_bytes = 50_000_000, 6_000_000, 5_000_000
-    world.engine.on_growth()
+    world.free, world.engine.governor.memtable_bytes, world.store.queued_bytes = 50_000_000, 6_000_000, 5_000_000
+    world.engine.governor.on_growth()
     assert world.shortage and world.level is Shortage.REFUSES_GROWTH
     world.tick(30_000_000)
     assert world.level is Shortage.REFUSES_ROWS
@@ -232,14 +233,14 @@ def test_segment_that_is_long_for_its_disk_ends_once():
 def test_chain_of_compactions_is_paused_between_two_ticks():
     """A checkpoint links their input, so they take 200 MB a second and free nothing."""
     world = World()
-    engine = world.engine
-    engine.room_bytes = lambda: world.free - Levels.of(DISK).reserve
-    engine.fit_compactions = lambda: setattr(engine, "starts_compactions", engine.room_bytes() > 6_000_000)
+    governor = world.engine.governor
+    governor.room_bytes = lambda: world.free - Levels.of(DISK).reserve
+    governor.fit_compactions = lambda: setattr(governor, "starts_compactions", governor.room_bytes() > 6_000_000)
     world.tick(100_000_000)
     for _ in range(999):
-        world.free -= 200_000 * engine.starts_compactions
+        world.free -= 200_000 * governor.starts_compactions
         world.clock.advance(0.001)
-    assert 0 < engine.room_bytes() <= 6_000_000
+    assert 0 < governor.room_bytes() <= 6_000_000
     world.tick(2 << 30)
     assert not world.clock.getDelayedCalls()
 

@@ -430,7 +430,7 @@ def test_index_build_reads_in_threads(cold):
     IndexBuildScheduler(
         server.machine, server.clock, server.fibers, failures.append, server.disk.plan_index_build
     ).wake()
-    server.serve_until(lambda: failures or not server.machine.indexes_waiting)
+    server.serve_until(lambda: failures or not server.machine.builds.waiting)
     assert not failures and read_bytes() - before < 2 * BLOCK_BYTES
     assert server.run(table.order_by(index="copy")["id"]) == list(range(ROWS))
 

@@ -74,11 +74,11 @@ def test_dropped_tables_are_freed_at_a_limited_rate(server):
 
 
 def test_drop_waits_while_compactions_are_not_allowed(server):
-    server.machine.engine.allow_compactions(is_allowed=False)
+    server.machine.engine.governor.allow_compactions(is_allowed=False)
     server.log.add((Kind.DROP_TABLE, 2))
     server.wait(INTERVAL_S)
     assert server.compactions == 0
-    server.machine.engine.allow_compactions(is_allowed=True)
+    server.machine.engine.governor.allow_compactions(is_allowed=True)
     server.wait(1)
     assert server.compactions == 1
 

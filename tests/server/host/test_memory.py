@@ -5,6 +5,7 @@ import resource
 from types import SimpleNamespace
 
 import pytest
+from twisted.internet.task import Clock
 
 from rewinddb.server.host import memory
 from rewinddb.server.host.memory import GIB, available_bytes, cache_size
@@ -138,8 +139,33 @@ def test_container_counts_all_processes_but_no_page_cache(system, tmp_path, name
     box = tmp_path / top / "box"
     make_group(box / "inner", names, "max" if names is memory.V2 else 1 << 62, 0, 0)
     make_group(box, names, 512 * MIB, 300 * MIB, 0, active=300 * MIB)
-    process = memory.ProcessMemory(setting, tmp_path)
+    process = memory.ProcessMemory(setting, tmp_path, (clock := Clock()).seconds)
     assert process.max_bytes == (448 * MIB if setting == "auto" else GIB)
     for anon_mib, spare_mib in ((100, 340), (450, -10)):
         (box / "memory.stat").write_text(stat.format(anon=anon_mib * MIB, shared=8 * MIB, files=50 * MIB))
         assert process.container_spare_bytes() == spare_mib * MIB
+        clock.advance(0.1)
+
+
+@pytest.mark.parametrize("file", ["memory.max", "memory.high"])
+def test_limit_that_changes_is_followed(system, tmp_path, file):
+    with_groups(tmp_path, "0::/\n")
+    make_group(box := tmp_path / "sys/fs/cgroup", memory.V2, "max", 0, 0)
+    process = memory.ProcessMemory("auto", tmp_path, (clock := Clock()).seconds)
+    for limit_mib in (512, 256, 1024):
+        (box / file).write_text(f"{limit_mib * MIB}\n")
+        clock.advance(memory.LIMITS_INTERVAL_S)
+        assert process.max_bytes == process.container_spare_bytes() + 5 == limit_mib * MIB * 7 // 8
+    assert memory.available_bytes(tmp_path) == 1024 * MIB
+
+
+def test_counters_are_read_again_before_others_can_use_up_the_spare_memory(system, tmp_path):
+    with_groups(tmp_path, "0::/\n")
+    make_group(box := tmp_path / "sys/fs/cgroup", memory.V2, 2 * GIB, 0, 0)
+    process = memory.ProcessMemory("auto", tmp_path, (clock := Clock()).seconds)
+    spare = process.container_spare_bytes()
+    (box / "memory.stat").write_text(f"anon {2 * GIB}\n")
+    clock.advance(0.4)
+    assert process.container_spare_bytes() == spare
+    clock.advance(0.05)
+    assert process.container_spare_bytes() < 0

@@ -185,7 +185,7 @@ def test_gap_in_the_log_is_reported(vault, tmp_path):
 
 @pytest.mark.slow
 def test_lack_of_space_is_reported_before_writing(vault, tmp_path, monkeypatch):
-    leave_free_bytes(monkeypatch, 1000)
+    leave_free_bytes(monkeypatch, 200_000_000)
     with pytest.raises(DiskFull, match="free"):
         drill(vault, tmp_path / "scratch", nothing)
 

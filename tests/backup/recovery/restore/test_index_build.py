@@ -155,9 +155,9 @@ def test_entries_equal_those_of_the_online_build(rows, before_checkpoint, betwee
                 written.append(write)
                 step(build)
             while step(build):
-                assert log.machine.indexes_waiting == list(INDEXES)
+                assert log.machine.builds.waiting == list(INDEXES)
             build.close()
-            assert ready == list(INDEXES) and log.machine.indexes_waiting == []
+            assert ready == list(INDEXES) and log.machine.builds.waiting == []
             found = stored(log.machine.engine), read(log.machine)
         assert found == reopened(directory / "bulk") == built_online(directory / "online", *written)
 
@@ -225,7 +225,7 @@ def test_online_build_takes_over_from_an_obsolete_one(cause, tmp_path):
         assert cause == "failure" or not build.step()
         build.close()
         log.build()
-        assert log.machine.indexes_waiting == []
+        assert log.machine.builds.waiting == []
     expected = built_online(tmp_path / "online", *rows, *late)[1]
     if cause == "drop":
         del expected[16]
@@ -241,7 +241,7 @@ def test_build_is_obsolete_after_a_snapshot_replaced_the_state(tmp_path):
         later = BulkIndexBuild(log.machine, INDEXES)
         assert build.is_obsolete and not build.step()
         build.close()
-        assert not later.is_obsolete and log.machine.indexes_waiting == list(INDEXES)
+        assert not later.is_obsolete and log.machine.builds.waiting == list(INDEXES)
 
 
 @pytest.mark.slow
@@ -272,7 +272,7 @@ def test_stalled_step_loses_no_entries(stalled, tmp_path, monkeypatch):
             patches.setattr(RocksEngine, stalled, lambda *_: (_ for _ in ()).throw(Overloaded("stalled")))
             while build.step():
                 pass
-        assert log.machine.indexes_waiting == list(INDEXES)
+        assert log.machine.builds.waiting == list(INDEXES)
         while build.step():
             pass
     assert reopened(tmp_path / "bulk") == built_online(tmp_path / "online", *rows, late)

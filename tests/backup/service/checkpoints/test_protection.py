@@ -5,6 +5,7 @@ import logging
 import pytest
 
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointLimits
+from rewinddb.server.data.disk_space import Disk, Levels, Space
 from rewinddb.server.data.protected_history import accident_effects
 from tests.backup.service.checkpoints.kit import DAY_MS, GIB, CheckpointServer
 
@@ -72,7 +73,10 @@ def test_shortage_gives_up_the_oldest_accident_first(server, caplog):
     second = accident(server)
     overwrite(server, 6)
     full_bytes = server.checkpoints.size_bytes
-    server.checkpoints._disk = lambda: (200_000 + full_bytes * 2 // 3 - server.checkpoints.size_bytes, 1_000_000)
+    without_history = Levels.of(1_000_000).history + full_bytes * 2 // 3
+    server.checkpoints._disk = Disk(
+        server.path, lambda path: Space(without_history - server.checkpoints.size_bytes, 1_000_000)
+    )
     server.pass_time(60)
     assert not reaches(server, first) and reaches(server, second)
     assert "nearly full" in caplog.text and "nearly full" in server.checkpoints.describe_start()

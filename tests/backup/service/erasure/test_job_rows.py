@@ -35,7 +35,7 @@ HARMLESS = {
         skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source
         equivalent_restore table_ids""",
     RestoreJob: """to vault image history databases renames db_prefix db_suffix table_prefix table_suffix replace plan
-        restored revived moment not_in_step lines effects""",
+        restored revived unchanged moment not_in_step lines effects""",
 }
 
 

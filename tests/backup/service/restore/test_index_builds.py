@@ -99,7 +99,7 @@ def test_table_appears_only_with_its_indexes_even_if_the_worker_fails(dropped, c
 def test_cancelled_restore_kills_the_worker(dropped, caplog):
     worker = start_hanging(dropped)
     dropped.ask(SYSTEM.table("restores").delete())
-    dropped.until(lambda: not dropped.machine.indexes_waiting)
+    dropped.until(lambda: not dropped.machine.builds.waiting)
     worker.say(Progress("indexes", 0, 0, percent=1))
     dropped.until(lambda: worker.is_killed)
     assert list(dropped.service.context.work_dir.glob("indexes-*")) == [] and "one core" not in caplog.text

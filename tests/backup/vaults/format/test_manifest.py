@@ -88,6 +88,7 @@ def test_summary_has_totals_and_duration():
         "bytes": 40,
         "stored_bytes": 22,
         "index_bytes": 0,
+        "kept_tables": [],
         "seconds": 2.5,
         "selection": ["shop"],
         "parent": "i2",
