@@ -92,8 +92,8 @@ http:
     ca_file: ""
 
 storage:
-  # The size of the row cache, from 8 MiB to 64 TiB. auto: half of the memory available at startup, less 1 GiB for the
-  # server and its queries, but at least 100 MiB. Set it explicitly if several servers share a machine.
+  # The size of the row cache, from 8 MiB to 64 TiB. auto: the memory available at startup, less 1 GiB for the server
+  # and its queries, divided by two, but at least 100 MiB. Set it explicitly if several servers share a machine.
   cache_bytes: auto
   # The compression of new storage files: lz4 or zstd. With zstd, files are a quarter smaller, loads cost 5% more, and
   # scans of uncached rows cost twice as much.

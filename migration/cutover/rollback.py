@@ -2,6 +2,11 @@
 
 `steps` describes the sequence. While clients are held, reverse replication writes the last changes to the source's
 disks. The write block is removed only after the log entry that changes the owner; every later leader retries that.
+
+Since the cutover, each table of the source has had a *write block*: a hook that refuses all writes but those of reverse
+replication. For example, if someone lifts that of `orders` for a minute, the table is *unfenced*, and may have rows
+that this cluster lacks. Rows are counted before clients are held. So a table that is unfenced after that count fails
+the rollback, unless it is counted again.
 """
 
 from __future__ import annotations

@@ -35,6 +35,10 @@ class ComparisonResult:
 class ReplicatedTable:
     """One table of the source.
 
+    Its times follow the life of a feed. After a new feed's scan has ended at 10:00:00, `unbroken_ms` has that time.
+    The first timely proof, a second later, sets `proofs.since_ms` and `since_ms`. A late proof then clears only
+    `proofs.since_ms`. If the feed ends, all three are cleared, and `closed_s` tells a drop from an outage.
+
     Attributes:
         since_ms: Since when it is reported as in sync, or None. That outlasts a short gap in `proofs`.
         unbroken_ms: Since when the log has each single change; None until the present feed's scan is complete.

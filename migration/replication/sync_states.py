@@ -2,6 +2,13 @@
 
 The log never claims more than was proved. A table's newest proof is logged when rows follow or precede it, and that of
 all tables with every such entry and once a minute, so an idle source adds one entry a minute.
+
+For example, a table is proved from 10:00:00 on. Its feed dies unnoticed after the proof at 10:05:00, and is proved
+again at 10:05:40. Its document is then, in turn:
+
+    in_step, since_ms 10:00:00, proved_ms 10:05:00
+    not in_step, since_ms just after 10:05:00        the gap begins at the last proof, not when it is noticed
+    in_step, since_ms 10:05:40, lost_ms as above     and `PAST_GAPS` gains the period between the two
 """
 
 from __future__ import annotations

@@ -1,4 +1,10 @@
-"""Keeps disk reads off the serving thread: prefetches for queries, for index builds and for applying the log."""
+"""Keeps disk reads off the serving thread: prefetches for queries, for index builds and for applying the log.
+
+*Slow* describes the disk: a miss has recently made a thread sleep (`storage/disk_latency`). *Warm* describes a table:
+its recent reads were all cached. A table is *cold* if the disk is slow and the table is not warm, and only then do its
+scans and unique lookups go to threads. For example, on a slow disk `sessions` becomes warm after 2,000 cached rows
+without a miss in five seconds, and is cold again with its next miss. On a fast disk, no table is cold.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,10 @@ promotion makes it the current cluster by writing a new claim, which fences the 
     demote     check the vaults ──► let writers finish ──► close the gate, commit ──► wait until it is archived
     promote    check the vaults and --discard ──► claim in all vaults ──► commit, open the gate
 
+For example, production is cluster A, and B is its standby. `demote` closes A's gate for writes, and returns once the
+vaults have A's last entry. Promoting B then writes the *claim* with the next number, and A is B's *predecessor*. Had A
+gone on writing, it would be a *rival*, whose writes B lacks, and the promotion would need `--discard A`.
+
 Invariant: a new leader continues a demotion, but never a promotion, which may fence another cluster and so must not
 happen when its operator has left.
 """

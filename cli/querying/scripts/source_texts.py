@@ -82,6 +82,8 @@ class SourceTexts:
             return
         strings = "\0".join(filter(_TERM.search, _strings(write)))
         for text in self._refused.within(strings) if strings else ():
+            # A journal may store the text of the write `r.table("t").get(1).delete()`, which is allowed. That contains
+            # the refused text of the read `r.table("t").get(1)`, so only occurrences outside of it count.
             rest = strings
             for allowed in self._allowed.within(strings):
                 rest = rest.replace(allowed, "\0") if text in allowed else rest

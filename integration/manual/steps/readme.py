@@ -1,11 +1,15 @@
 """Test steps for README.md."""
 
-# %% First steps: after block 1
+# %% RewindDB: start
+r.table_create("users").run(conn)
+r.table("users").insert([{"id": number, "plan": "pro"} for number in range(500)]).run(conn)
+
+# %% RewindDB: after block 1
 guide.replace("undo 6", f"undo {guide.last_query_id()}")
 
-# %% First steps: after block 2
-assert r.table("players").get(1).run(conn) == {"id": 1, "name": "John", "score": 9}
+# %% RewindDB: after block 2
+assert r.table("users").filter({"plan": "pro"}).count().run(conn) == 500
 
-# %% First steps: after block 4
+# %% First steps: after block 3
 assert "has a base backup of the whole server: ok" in guide.sh("rewinddb vault check local")
 assert list(r.db("rethinkdb").table("current_issues").run(conn)) == []
