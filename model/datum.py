@@ -286,7 +286,10 @@ def merge(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> Datum:
     if (PTYPE_KEY in left or PTYPE_KEY in right) and not (is_object(left) and is_object(right)):
         return drop_literals(right, pace)
     merged = {**left, **right}
-    deep = [key for key, item in stepwise(right.items(), pace) if type(item) is dict or type(item) is list]
+    fields = right.items() if len(right) < MIN_STEPWISE_ITEMS else stepwise(right.items(), pace)
+    deep = [key for key, item in fields if type(item) is dict or type(item) is list]
+    if not deep and PTYPE_KEY not in merged:
+        return merged
     if len(deep) > 1:
         deep.sort()  # so that an error names the first offending field in key order
     for key in stepwise(deep, pace):

@@ -63,12 +63,11 @@ class TimeLimit(NoFiber):
     The time counts from the row's first yield point, so most rows never read the clock.
     """
 
-    __slots__ = ("_seconds", "until_s")
+    until_s = 0.0
+    _error = NeedsYield
 
     def __init__(self, seconds: Callable[[], float]) -> None:
-        self._error = NeedsYield
         self._seconds = seconds
-        self.until_s = 0.0
 
     def maybe_yield(self) -> None:
         if not self.until_s:

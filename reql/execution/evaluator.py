@@ -574,7 +574,7 @@ class ReqlEvaluator:
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""
         if value.__class__ in DATUM_TYPES or value is d.MINVAL or value is d.MAXVAL:
-            return _atom(d.dumps(value, env.pace), rows_in(value))
+            return _atom(d.dumps(value, env.fibers.maybe_yield), rows_in(value))
         if value.__class__ is SingleSelection:
             text = value.text()
             return _atom(text, text != b"null")

@@ -212,7 +212,7 @@ class AggregationState:
     def _add_groups(self, env: Env, chunk: dict[Any, tuple[Any, Rows]]) -> None:
         terminal, groups = self._terminal, self._groups
         assert groups is not None
-        for key, (group, rows) in chunk.items():
+        for key, (group, rows) in stepwise(chunk.items(), env.pace):
             if not rows:
                 continue  # RethinkDB makes no group for rows that were all filtered away
             found = groups.get(key)

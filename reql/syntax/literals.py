@@ -64,6 +64,7 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
 
 def _literal_object(raw: dict[str, Any], pace: MaybeYield) -> Any:
     if "$reql_type$" in raw:
+        pace()  # a binary may have megabytes
         return MISSING if any(map(has_terms, raw.values())) else _canonical(dict(raw))
     out = raw
     for key, value in raw.items() if len(raw) < MIN_STEPWISE_ITEMS else stepwise(raw.items(), pace):

@@ -13,7 +13,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
-from rewinddb.model.pacing import MaybeYield, stepwise
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.compilation.index_functions import compile_function, index_values
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
@@ -34,7 +34,12 @@ def row_shapes(index: Index) -> Callable[[Any, MaybeYield], list[shapes.Shape]]:
     """Returns the function from a row to its indexed shapes."""
     function = compile_function(index.definition["function"])
     multi = bool(index.definition.get("multi"))
-    return lambda row, pace: shapes_of(index_values(function, multi, row), pace)
+
+    def of_row(row: Any, pace: MaybeYield) -> list[shapes.Shape]:
+        pace()
+        return shapes_of(index_values(function, multi, row), pace)
+
+    return of_row
 
 
 class _Candidates:
@@ -105,8 +110,7 @@ class IntersectingRows(Stream):
     def _read(self, env: Env) -> Iterator[Rows]:
         copies, shape = self.matcher(env.pace)
         for texts in _Candidates(self.source, self.index, once=True).chunks(env, ranges_of(shape)):
-            rows = map(d.loads, stepwise(texts, env.pace))
-            yield [row for row in rows for _ in range(copies(row, env.pace))]
+            yield [row for row in map(d.loads, texts) for _ in range(copies(row, env.pace))]
 
     def matcher(self, pace: MaybeYield) -> tuple[Callable[[Any, MaybeYield], int], shapes.Shape]:
         """Returns a function that counts a row's intersecting shapes, and the query geometry's shape."""
@@ -148,7 +152,7 @@ class NearestSearch:
         read = 0
         while True:
             for texts in self._candidates.chunks(env, ranges_of(self._ring())):
-                for row in map(d.loads, stepwise(texts, env.pace)):
+                for row in map(d.loads, texts):
                     for shape in self._of_row(row, env.pace):
                         read += 1
                         heapq.heappush(waiting, (geodesy.distance(point, shape, self._ellipsoid, env.pace), read, row))

@@ -189,10 +189,6 @@ def _has_long_array(value: Any, pace: MaybeYield) -> bool:
     return False
 
 
-_Outcome = tuple[Any, Any, bytes | None, bool, ReqlError | None]
-"""What an update makes of a row: (the old row, the new one, its text, whether they differ, the error)."""
-
-
 class RowWriter:
     """Collects the effects of one query on one stored table, and commits them in batches."""
 
@@ -238,78 +234,80 @@ class RowWriter:
             self._prefetch_row(key)
         if self._batch is None:
             self._begin()
-            old_text = self._env.data.get_pending(self._table_id, key)
-        else:
-            old_text = self._old_text(key)
-        if self._env.may_be_slow_per_row or (old_text is not None and len(old_text) > LARGE_ROW_BYTES):
+        env = self._env
+        old_text = (
+            self._old_text(key) if key in self._pending or self._ahead else env.data.get_pending(self._table_id, key)
+        )
+        if env.may_be_slow_per_row or (old_text and len(old_text) > LARGE_ROW_BYTES):
             self._write_yielding(key, update)
             return
         self._limit.until_s = 0.0
         try:
-            outcome = self._compute(key, update, old_text, self._hook)
+            if self._attempt(key, update, old_text, self._hook):
+                return
         except NeedsYield:  # `update` has no side effects, so it can start again
             self._write_yielding(key, update)
-            return
-        if not self._put(key, old_text, outcome):
-            self.write(key, update)  # the row may have changed meanwhile
+        else:
+            self.write(key, update)
 
     def _write_yielding(self, key: bytes, update: RowUpdate) -> None:
         """Computes a row outside a batch, where the fiber may yield. Other writers of the row wait meanwhile."""
-        env, table_id = self._env, self._table_id
+        env = self._env
         self._leave_batch()
         # The cached hook serves all queries, so its variables would not survive a yield.
         hook = self._hook and _compile_hook(self._source)
-        outcome, computed_from = None, None
-        with env.data.reservations.holding((table_id, key), env.fibers.wait_for):
+        with env.data.reservations.holding((self._table_id, key), env.fibers.wait_for):
             while True:
                 self._begin()
-                old_text = env.data.get_pending(table_id, key)
-                if outcome is None or old_text != computed_from:
-                    self._end_batch()
-                    env.fibers.maybe_yield()
-                    began_s = env.world.seconds()
-                    outcome, computed_from = self._compute(key, update, old_text, hook), old_text
-                    # The next row is probably like this one, and should not spend its time limit in vain.
-                    env.may_be_slow_per_row = env.world.seconds() - began_s > MAX_ROW_S
-                    env.fibers.maybe_yield()
-                elif self._put(key, old_text, outcome):
-                    return
+                old_text = env.data.get_pending(self._table_id, key)
+                self._end_batch()
+                env.fibers.maybe_yield()
+                began_s = env.world.seconds()
+                if self._attempt(key, update, old_text, hook):
+                    break
+                self._leave_batch()
+        # The next row is probably like this one, and should not spend its time limit in vain.
+        env.may_be_slow_per_row = env.world.seconds() - began_s > MAX_ROW_S
 
-    def _compute(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> _Outcome:
+    def _reopen(self, key: bytes, old_text: bytes | None) -> bool:
+        """Opens a batch for a row that was computed outside one. Returns whether the row is still as it was read."""
+        self._env.fibers.maybe_yield()
+        self._begin()
+        return self._env.data.get_pending(self._table_id, key) == old_text
+
+    def _attempt(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> bool:
+        """Computes a row, and adds it to the batch. Returns False if it has to be read and computed again."""
         pace = self._env.fibers.maybe_yield
         old = None if old_text is None else d.loads(old_text)
         try:
             new = update(old)
             if hook is not None:
                 new = self._apply_hook(hook, old, new)
-            new_text = None
             if new is not None:
                 check_row(self._primary_key, key, old, new, pace)
-                new_text = stored_text(new, pace)
-            return old, new, new_text, is_changed(old, old_text, new, new_text, pace), None
+                new_text: bytes | None = stored_text(new, pace)
+            else:
+                new_text = None
+            has_changed = is_changed(old, old_text, new, new_text, pace)
         except ReqlRuntimeError as error:
             if self._stats.needs_message:
                 error.format_message(pace)
-            return old, None, None, False, error.with_traceback(None)
-
-    def _put(self, key: bytes, old_text: bytes | None, outcome: _Outcome) -> bool:
-        """Adds a row to the open batch, and counts it. Returns False if it had to wait for the disk instead."""
-        old, new, new_text, has_changed, error = outcome
-        if error is not None:
+            if self._batch is None and not self._reopen(key, old_text):
+                return False
             self._fail(old, error)
             return True
-        if has_changed:
-            assert self._batch is not None
-            try:
-                must_wait = self._has_unique and self._has_uncached_entries((key, old_text, new_text))
-                if not must_wait:
-                    self._batch.put(key, old_text, new_text)
-            except ReqlRuntimeError as violation:
-                self._fail(old, violation)
-                return True
-            if must_wait:
-                self._prefetch_entries([(key, old_text, new_text)])
-                return False
+        if self._batch is None and not self._reopen(key, old_text):
+            return False
+        try:
+            must_wait = has_changed and self._has_unique and self._has_uncached_entries((key, old_text, new_text))
+            if has_changed and not must_wait:
+                self._batch.put(key, old_text, new_text)  # type: ignore[union-attr]
+        except ReqlRuntimeError as violation:
+            self._fail(old, violation)
+            return True
+        if must_wait:
+            self._prefetch_entries([(key, old_text, new_text)])
+            return False  # the row may have changed meanwhile
         if old is None:
             name = "skipped" if new is None else "inserted"
         elif new is None:

@@ -111,8 +111,8 @@ def insert_runner(node: Node) -> Run:
                 _require_cached(plan_old_rows(env, source.table, (key,)))
             if env.data.get_pending(table_id, key) is not None:
                 return None
-            text = stored_text(row)
-        except ReqlError:
+            text = stored_text(row, _give_up)
+        except (ReqlError, NeedsYield):
             return None
         if not _commit(env, source, key, None, text, durability):
             return None
@@ -138,6 +138,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
     if table_node.term != Term.TABLE or key_node.term != Term.DATUM:
         return node.run
     find, key_of = table_node.run, key_node.run
+    is_computed = len(node.arguments) > 1  # not a deletion
     was_long = False  # the last row, whose query is about to try again in a fiber
 
     def write(env: Env) -> dict[str, Any] | None:
@@ -157,7 +158,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
         table_id = source.table.table_id
         text: bytes | None = None
         # `rule` must not yield. Otherwise two increments could both read n = 1, and both write n = 2.
-        fibers, env.fibers = env.fibers, TimeLimit(env.world.seconds)
+        fibers, env.fibers = env.fibers, TimeLimit(env.world.seconds) if is_computed else ATOMIC
         try:
             require_table(env, "write", table)
             rule = rule_of(env)
@@ -192,6 +193,11 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
     if has_constant_name(table_node) and all(change.term in (Term.DATUM, Term.FUNC) for change in node.arguments[1:]):
         node.run_inline = write
     return _with_fallback(write, node.run)
+
+
+def _give_up() -> None:
+    """The yield point for encoding a literal row, which only a very large one passes."""
+    raise NeedsYield
 
 
 def _require_cached(load: Load | None) -> None:

@@ -151,18 +151,19 @@ class StoredTable:
 
     def stream(self, env: Env, table: Table, part: TableSlice) -> Stream:
         """Returns the rows of a slice, in its order if it has one. Errors are deferred until the stream is read."""
+        pace = env.fibers.maybe_yield
         try:
             if part.index is None or part.index == self.primary_key:
                 bounds = ALL_KEYS
                 if part.bounded:
-                    bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True, pace=env.pace)
+                    bounds = key_range(part.low, part.high, part.low_open, part.high_open, primary=True, pace=pace)
                 scan: Stream = TableScan(self, bounds, part)
             else:
                 index = self.ordered_index(env, part.index)
-                bounds = key_range(part.low, part.high, part.low_open, part.high_open, pace=env.pace)
+                bounds = key_range(part.low, part.high, part.low_open, part.high_open, pace=pace)
                 scan = IndexScan(self, index, bounds, part)
         except ReqlError as error:
-            scan = TableScan(self, EMPTY_RANGE, part) if part.is_empty(env.pace) else FailingStream(error)
+            scan = TableScan(self, EMPTY_RANGE, part) if part.is_empty(pace) else FailingStream(error)
         scan.ordered = part.sorting != 0
         return scan
 

@@ -68,7 +68,7 @@ class WriteIsolation:
                 break
             if self._snapshot is None and not is_isolated:
                 self.pin()
-            size += len(rows) * min_json_size(rows[:1], self._env.pace)
+            size += len(rows) * min_json_size(rows[:1], self._env.fibers.maybe_yield)
             if size >= DEFAULT_BATCH_BYTES:
                 break
         return batch

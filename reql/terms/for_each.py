@@ -6,7 +6,7 @@ from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
-from rewinddb.model.pacing import stepwise
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func, SingleSelection, as_datum, as_func_or_constant
 from rewinddb.reql.streams.row_sources import as_stream
@@ -47,7 +47,7 @@ def _with_results(env: Env, total: dict[str, Any], function: Func, row: Any, war
         if not d.is_object(result):
             d.expect(result, "ARRAY")
         for part in [result] if result.__class__ is dict else stepwise(result, env.pace):
-            total = merge_stats(total, part, env.array_limit, warnings)
+            total = merge_stats(total, part, env.array_limit, warnings, env.pace)
     except ReqlError as error:
         raise _for_each_error(error, f"{FOR_EACH_FAILED}  {error.message}", function) from error
     return total
@@ -57,11 +57,13 @@ def _for_each_error(error: ReqlError, message: str, function: Func) -> ReqlError
     return error.reworded(message, function.place() or None, None if function.path else 1)
 
 
-def merge_stats(left: dict[str, Any], right: Any, limit: int, warnings: list[str]) -> dict[str, Any]:
+def merge_stats(
+    left: dict[str, Any], right: Any, limit: int, warnings: list[str], pace: MaybeYield = never_yield
+) -> dict[str, Any]:
     """Adds two results of writes (datum_t's stats_merge)."""
     d.expect(right, "OBJECT")
     out = dict(left)
-    for name, value in right.items():
+    for name, value in stepwise(right.items(), pace):
         if name not in out:
             out[name] = value
             continue

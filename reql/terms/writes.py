@@ -396,7 +396,7 @@ def _updated(env: Env, change: Any, old: Any) -> Any:
     if old is None:
         return None
     d.check_mergeable(change)
-    return d.merge(old, change, env.pace)
+    return d.merge(old, change, env.fibers.maybe_yield)
 
 
 def _change_function(env: Env, node: Node, is_lazy: bool) -> Func:
@@ -513,7 +513,7 @@ def _update_rule(function: Func) -> Any:
         if change is None:
             return old
         d.check_mergeable(change)
-        return d.merge(old, change, function.env.pace)
+        return d.merge(old, change, function.env.fibers.maybe_yield)
 
     return update
 

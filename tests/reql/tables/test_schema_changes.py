@@ -1,10 +1,12 @@
 """A query finishes on the table and index that it began with, or fails with ReqlOpFailedError."""
 
+import sys
 from itertools import count
 
 import pytest
 from rethinkdb import r
 
+from rewinddb.model import pacing
 from rewinddb.model.errors import ReqlOpFailedError
 from tests.reql.conftest import SmallWorld
 
@@ -52,7 +54,8 @@ def run_with_change(world, query, changes, at_yield):
     yields = count(1)
 
     def maybe_yield():
-        if next(yields) == at_yield:
+        is_in_arguments = sys._getframe(1).f_globals is vars(pacing)  # then the query may not have found its index yet
+        if not is_in_arguments and next(yields) == at_yield:
             for change in changes:
                 world.run(change)
 
