@@ -412,7 +412,7 @@ def test_import_options(server, conn, tmp_path):
         ["dump", "-f", "there"],
         ["dump", "-e", "a.b.c"],
         ["restore", "missing.tar.gz"],
-        ["restore", "there", "--as", "a"],
+        ["restore", "there", "--as", "a.b=c"],
         ["export", "--format", "csv"],
         ["export", "--fields", "a"],
         ["export", "-d", "there"],

@@ -65,7 +65,7 @@ def test_rebuilt_proxy_warns_until_it_replicates(shop, way):
         "erasures": {"table": NAME, "keys": [1], "dry_run": True},
     }.items():
         assert HIDDEN in str(done(proxy.conn, table, **request)["warnings"])
-    [advice] = re.findall(f"Warning: .*{HIDDEN}.*`rewinddb (.* --table shop .*)`", proxy.cli("backup"))
+    [advice] = re.findall(f"Warning: .*{HIDDEN}.*`rewinddb (.* -e shop .*)`", proxy.cli("backup"))
     ORDERS.insert({"id": 5, "price": 10}).run(there)
     SHOP.grant("app", {"read": False}).run(there)
 

@@ -43,6 +43,7 @@ LEFT_OUT = {
 
 EXPECTED_FAILURES = {
     "backup/test_time_travel.py::test_restore_renamed_by_key_and_in_place": "Commands refused a time without a zone.",
+    "cli/test_dump_commands.py::test_invalid_options[arguments4]": "`--as NAME` was a usage error.",
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 

@@ -84,7 +84,7 @@ def resuming_effects(catalog: Catalog, now_ms: int) -> Iterator[Effect]:
 def replicate_arguments(source: SourceSettings) -> str:
     """Returns the arguments of `rewinddb replicate` that start this replication again."""
     options = (
-        *(("--table", name) for name in source.only),
+        *(("-e", name) for name in source.only),
         ("--source-password-file", source.password_file),
         ("--source-tls-ca", source.tls_ca_file),
         ("--max-rate", str(source.max_bytes_per_second or "")),
