@@ -94,7 +94,8 @@ def test_no_reader_of_the_past_returns_erased_row(start, config, tmp_path):
     done(conn, "restores", to=first, tables=["test.people"], key=KEY, dry_run=True)
     done(conn, "restores", to=first, tables=["test.people"], **{"as": {"test.people": "test.copy"}})
     r.table_drop("copy").run(conn)
-    done(conn, "restores", to="latest", tables=["test.people"], replace=True)
+    shipped(conn)
+    done(conn, "restores", to="latest", vault="main", tables=["test.people"], replace=True)  # a vault is always copied
     PEOPLE.config().update({"name": "persons"}).run(conn)
     running, sleeping = make(conn, "running"), make(conn, "sleeping", at=second, read_only=True)
     inside = enter(running)
@@ -197,7 +198,9 @@ def test_branches_and_copies_are_not_forgotten_with_the_history(start, config):
     r.table("new").config().update({"name": "people"}).run(migrated)
     nested = enter(make(conn, "nested", **{"from": "migrated"}))
     done(conn, "restores", to="latest", tables=["test.people"], **{"as": {"test.people": "test.copy"}})
-    done(conn, "restores", to="latest", tables=["test.people"], replace=True)
+    before = moment(conn)
+    PEOPLE.insert({"id": "mistake"}).run(conn)
+    done(conn, "restores", to=before, tables=["test.people"], replace=True)
 
     assert erase(conn, key="other", purge=True) is None
     assert PEOPLE["id"].coerce_to("array").run(migrated) == [KEY]
@@ -429,7 +432,8 @@ def write_past(conn):
     done(conn)
     PEOPLE.get(KEY).update({"mail": SECRETS[1]}).run(conn)
     done(conn, "undos", queries=[versions(conn)[-1]["query"]], dry_run=True)
-    done(conn, "restores", to="latest", tables=["test.people"], replace=True)
+    shipped(conn)
+    done(conn, "restores", to="latest", vault="main", tables=["test.people"], replace=True)  # a vault is always copied
     PEOPLE.get(KEY).update({"mail": SECRETS[2]}).run(conn)
     done(conn)
 

@@ -38,7 +38,7 @@ def cluster(tmp_path):
         SYSTEM.table("vaults").update({"pause": True}).run(conn)
         wait_until(lambda: vault(conn)["state"] == "paused")
         pad(conn, 5)
-        ITEMS.insert({"id": "paused"}).run(conn)
+        ITEMS.insert({"id": "paused"}, conflict="replace").run(conn)
         yield cluster.grow(2)
     finally:
         cluster.close()
@@ -70,7 +70,7 @@ def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start
     conn = founder.connect()
     wait_until(lambda: list(successor.folder.glob("checkpoints/0*")))
     since = moment(conn)
-    ITEMS.insert({"id": "mistake"}).run(conn)
+    ITEMS.insert({"id": "mistake"}, conflict="replace").run(conn)
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
     conn = resume_under(cluster, successor)
     assert SYSTEM.table("backups").count().run(conn) == 1
