@@ -29,6 +29,7 @@ CHUNK_ROWS: Final = 32
 COMPRESSED_BYTES: Final = 16 << 10  # of a sample, to estimate its compression ratio
 CALL_BUDGET_BYTES: Final = 8 << 20  # one call samples about this much; the next one continues
 ROW_COST_BYTES: Final = 256  # budget charged per row, in addition to its size
+ESTIMATE_FACTOR: Final = 1.25  # `estimate_live_bytes` compresses rows better than the engine does
 MAX_ESTIMATED_RANGES: Final = 32
 MANY_TABLES: Final = 200  # an estimate visits all tables, so from this many on it is reused
 MAX_AGE_S: Final = 5.0  # for this long

@@ -14,7 +14,7 @@ from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.data.disk_usage import KeptRows
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.table_sizes import estimate_live_bytes
+from rewinddb.storage.table_sizes import ESTIMATE_FACTOR, estimate_live_bytes
 
 FINDING_MS: Final = 5000  # a drop counts as an accident for this long, since its finding is the next entry
 EXHAUSTED_TICKS: Final = 2
@@ -82,7 +82,7 @@ class KeptSpace:
             prefixes = [table_prefix(table.table_id), *(sindex_prefix(one.index_id) for one in table.indexes.values())]
             rows = self._machine.store.stored_count(table.table_id)
             size = estimate_live_bytes(self._machine.engine, dict.fromkeys(prefixes, rows))
-            self._sizes[_key(kept)] = kept.row_bytes if isinf(size) else round(size)
+            self._sizes[_key(kept)] = kept.row_bytes if isinf(size) else round(ESTIMATE_FACTOR * size)
 
     def _routine_releases(self, routine: Sequence[tuple[KeptTable, int]], name: str) -> list[Release]:
         """Keeps the newest ones that fit."""

@@ -67,7 +67,7 @@ def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
     environment = clock.environment | {"LD_PRELOAD": f"{clock.environment['LD_PRELOAD']}{os.pathsep}{library}"}
     (settings := tmp_path / "settings.yaml").write_text(yaml.safe_dump(SETTINGS))
     with closing(SmallDisk(tmp_path / "disk", DISK_MIB)) as disk:
-        command, flags = patched(disk.server, "eager_keeping"), ("--config", str(settings), "--readers", "0")
+        command, flags = patched(disk.server, "eager_keeping", "short_hours"), ("--config", str(settings), "--readers", "0")
         with ServerProcess(disk.folder / "data", *flags, command=command, environment=environment) as server:
             conn = server.connect()
             for table, rows in (("orders", order_rows), ("sessions", 2000), ("staging", STAGING_ROWS)):
@@ -75,7 +75,7 @@ def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
             for hour in range(1, 73):
                 before = f"index:{SYSTEM.table('members')[0]['log']['applied'].run(conn)}"
                 clock.set(hour * HOUR_S, hour * HOUR_S)
-                time.sleep(1.1)  # the server's periodic work runs once per second
+                time.sleep(2.5)  # the server's periodic work runs once per second, and judges a drop in two turns
                 r.table_drop("staging").run(conn)
                 create(conn, rng, "staging", STAGING_ROWS)
                 write(conn, rng, "sessions", rng.sample(range(2000), rng.randrange(1000)))
@@ -86,6 +86,7 @@ def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
                 if hour == accident_hour + 23:
                     assert done(conn, "restores", undrop="test.orders")["revived"] == ["test.orders"]
                     assert r.table("orders").count().run(conn) == order_rows
-                assert SYSTEM.table("current_issues").filter({"critical": True}).count().run(conn) == 0
+                critical = list(SYSTEM.table("current_issues").filter({"critical": True})["description"].run(conn))
+                assert not critical, f"hour {hour}: {critical}\n{server.output[-6000:]}"
             loss = LOSS.search(server.output)
             assert loss and 0 <= server.output.find(WARNING) < loss.start()

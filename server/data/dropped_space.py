@@ -24,7 +24,7 @@ from rewinddb.storage.compaction_sizes import ROOM_FACTOR, Ranges, files_within,
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.table_sizes import estimate_live_bytes
+from rewinddb.storage.table_sizes import ESTIMATE_FACTOR, estimate_live_bytes
 
 log = logging.getLogger("rewinddb.storage")
 
@@ -32,7 +32,6 @@ DELAY_S: Final = 5.0  # after a drop, so that the drops of one script share a co
 INTERVAL_S: Final = 60.0  # between compactions, each of which also rewrites the neighbors' files
 RETRY_S: Final = 5.0
 RECENT_S: Final = 30.0  # another member may have ended its shortage before this one applies the drop
-ESTIMATE_FACTOR: Final = 1.25  # sampling compresses rows better than the engine does
 MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
 
 

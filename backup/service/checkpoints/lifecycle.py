@@ -143,6 +143,7 @@ class CheckpointManager:
         self.check_links = directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._protected_bytes = 0  # of that size, the part that the repair of accidents needs
+        self._protected_entries: set[int] = set()  # at which those began
         self._start = WindowStart(directory.path, directory.ensure_directory)
         self._deletion_reason: Reason | None = None  # of the deletion in progress
         self._freed_s = float("-inf")
@@ -362,7 +363,8 @@ class CheckpointManager:
         is_low = space.free_bytes < space.levels.history
         if (is_low and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
             return
-        if self._is_over_limit():  # does not wait for a new checkpoint, whose flush may itself be waiting for space
+        # This does not wait for a new checkpoint, whose flush may itself be waiting for space.
+        if self._is_over_limit() or (self._protected_bytes and not self._accidents() >= self._protected_entries):
             self._start_pruning()
         elif self._taking.is_running:
             return
@@ -373,6 +375,9 @@ class CheckpointManager:
             LOW_MEASURE_INTERVAL_S if is_low and self._has_files() else MEASURE_INTERVAL_S
         ):
             self._start_pruning()
+
+    def _accidents(self) -> set[int]:
+        return protected_entries(self._rows.catalog, self._clocks.retention_ms() - PROTECTION_MS)
 
     def _report_size(self) -> None:
         usage = self._disk.usage
@@ -445,7 +450,8 @@ class CheckpointManager:
         deletes_all = forced is not None and forced.size is None
         positioned = [] if deletes_all else list(map(self._positions(0).place, self.available))
         now_ms, keep_ms, space = self._clocks.retention_ms(), self._limits.keep_ms, self._disk.for_history()
-        share_bytes, accidents = self.share_bytes, protected_entries(self._rows.catalog, now_ms - PROTECTION_MS)
+        share_bytes, accidents = self.share_bytes, self._accidents()
+        self._protected_entries = accidents
 
         def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
             return self._directory.measure([one.checkpoint for one in some])
