@@ -67,7 +67,10 @@ def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
     environment = clock.environment | {"LD_PRELOAD": f"{clock.environment['LD_PRELOAD']}{os.pathsep}{library}"}
     (settings := tmp_path / "settings.yaml").write_text(yaml.safe_dump(SETTINGS))
     with closing(SmallDisk(tmp_path / "disk", DISK_MIB)) as disk:
-        command, flags = patched(disk.server, "eager_keeping", "short_hours"), ("--config", str(settings), "--readers", "0")
+        command, flags = (
+            patched(disk.server, "eager_keeping", "short_hours"),
+            ("--config", str(settings), "--readers", "0"),
+        )
         with ServerProcess(disk.folder / "data", *flags, command=command, environment=environment) as server:
             conn = server.connect()
             for table, rows in (("orders", order_rows), ("sessions", 2000), ("staging", STAGING_ROWS)):

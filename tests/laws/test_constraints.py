@@ -26,5 +26,7 @@ def test_every_dependency_is_pinned_to_a_version_that_it_allows():
 
 def test_weekly_run_goes_beyond_every_upper_bound():
     lines = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["dependencies"]
-    capped = sorted(one.name for one in map(Requirement, lines) if "<" in str(one.specifier))
+    capped = sorted(
+        one.name for one in map(Requirement, lines) if {"<", "=="} & {part.operator for part in one.specifier}
+    )
     assert f"CAPPED := {' '.join(capped)}\n" in (ROOT / "tests/searches.mk").read_text(encoding="utf-8")
