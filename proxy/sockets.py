@@ -16,7 +16,7 @@ from rewinddb.model.listen_address import ListenAddress
 
 log = logging.getLogger("rewinddb.proxy")
 
-BACKLOG: Final = 1024
+BACKLOG: Final = 4096  # Linux's default maximum; a client beyond it retries after seconds
 FREE_PORT_ATTEMPTS: Final = 10  # a number that is free on the first address may be taken on another
 _NO_SUCH_ADDRESS: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EPROTONOSUPPORT)
 

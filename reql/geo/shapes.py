@@ -264,7 +264,7 @@ def _joined(loops: list[Any], pace: MaybeYield) -> list[Any]:
     for start in stepwise(outgoing, pace):
         while outgoing[start]:
             found.append(_walk(points, outgoing, start, pace))
-    parts = [s2.S2Loop([points[key] for key in keys]) for keys in found]
+    parts = [s2.S2Loop(list(map(points.__getitem__, keys))) for keys in found]
     for part in parts:
         part.Normalize()
     return parts

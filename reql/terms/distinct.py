@@ -124,7 +124,7 @@ class Distinct(Terminal):
         keys = [key if key.__class__ is tuple else order.sort_key(key) for key in stepwise(accumulator, env.pace)]
         indexes = list(range(len(keys)))
         sort_stepwise(indexes, keys, env.pace)
-        return [values[at] for at in indexes]
+        return list(map(values.__getitem__, indexes))
 
     def split_for_parallel_scan(self) -> tuple[Terminal, Terminal]:
         return PartialDistinct(), self

@@ -70,7 +70,7 @@ class Group(Operation):
                 max_groups_per_row = max(max_groups_per_row, len(keys))
         elif len(columns) == 1:
             hashable = order.hashable_key
-            for row, group in zip(stepwise(rows, pace), columns[0], strict=True):
+            for row, group in zip(rows, columns[0], strict=True):
                 key = group if group.__class__ is str else hashable(group, pace)
                 found = groups.get(key)
                 if found is None:

@@ -10,7 +10,6 @@ from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
-from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.estimates import row_count
@@ -445,7 +444,7 @@ def eq_join(env: Env, value: Any, by: Any, table: Any, *, path: Path, ordered: b
 
 
 def _zipped(env: Env, rows: Rows) -> Rows:
-    return [_zip_row(env, row) for row in stepwise(rows, env.pace)]
+    return [_zip_row(env, row) for row in rows]
 
 
 def _zip_row(env: Env, row: Any) -> Any:

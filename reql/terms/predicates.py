@@ -23,7 +23,6 @@ from rewinddb.reql.planner.table_indexes import TableIndexes
 from rewinddb.reql.runtime.partial_decoding import fields_read
 from rewinddb.reql.runtime.row_code import USE_FALLBACK
 from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, as_datum, yielding_rows
-from rewinddb.reql.syntax.chunk_size import MAX_ROWS
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
@@ -93,8 +92,6 @@ class Predicate:
         if not are_plain_objects(rows):
             return [row for row in stepwise(rows, self.func.env.pace) if self.holds(row)]
         for key, expected in fields:
-            if len(rows) > MAX_ROWS:  # an array in generated code, which is not divided into chunks
-                self.func.env.pace()
             rows = [row for row in rows if row.get(key) == expected]
             if expected.__class__ is not str:
                 rows = [row for row in rows if row[key].__class__ is not bool]
@@ -270,8 +267,10 @@ def _constant_body(func: Func) -> Any:
 
 
 def _flat_fields(pattern: Any) -> list[tuple[str, Any]] | None:
-    """Returns a pattern's fields if they are all strings or numbers, else None."""
-    if pattern.__class__ is not dict or not pattern or not {value.__class__ for value in pattern.values()} <= _FLAT:
+    """Returns a pattern's fields if they are few, and all strings or numbers, else None."""
+    if pattern.__class__ is not dict or not 0 < len(pattern) <= MAX_PLANNED_VALUES:
+        return None
+    if not {value.__class__ for value in pattern.values()} <= _FLAT:
         return None
     return None if d.PTYPE_KEY in pattern else list(pattern.items())
 

@@ -66,7 +66,6 @@ class UnionStream(Stream):
                 ended = waiting.popleft()
                 if env.feeds:  # nobody reads its changes any more
                     ended.close()
-                env.pace()
                 continue
             if self._interleaved:
                 waiting.rotate(-1)

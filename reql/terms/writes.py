@@ -16,7 +16,6 @@ from rewinddb.model.errors import (
     ReqlRuntimeError,
 )
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.env import Env
@@ -479,7 +478,7 @@ def _change_rows(
     """
     if determinism & ~CONSTANT_NOW:
         decided = []
-        for key, row in stepwise(rows, env.pace):
+        for key, row in rows:
             try:
                 new = rule(row)
                 if new is not None or not env.is_atomic:
