@@ -136,7 +136,7 @@ function Past() {
         (at === null ? (
           <section class="card">
             <Empty title="Choose a time">
-              <p>Click on the timeline, or enter a time.</p>
+              <p>Click on the timeline, or type a time and press Enter.</p>
               <div style={{ textAlign: 'left' }}>
                 <TimeField label="Time" value={high} onChange={ms => viewAt(iso(ms))} />
               </div>

@@ -287,7 +287,7 @@ def test_first_vault_is_added_and_drilled(start, tmp_path, browser):
 
 def test_first_page_is_small_and_idle_console_polls_rarely(conn, people, vault, page):
     browser = page()
-    browser.until("#main", "You can restore any point in time since .*Recovery is not tested yet")
+    browser.until("#main", "(?s)You can restore any point in time since .*Recovery is not tested yet")
     loaded = "return performance.getEntries().reduce((sum, one) => sum + (one.encodedBodySize ?? 0), 0)"
     browser.devtools("Network.clearBrowserCache")
     browser.send("/refresh")
