@@ -110,7 +110,13 @@ class AlertStore:
 
     def _record(self) -> None:
         if self._changes and self._recording.is_due and self._documents.is_leader():
-            self._recording.start(self._documents.change, self._effects)
+            self._recording.start(self._record_all)
+
+    async def _record_all(self) -> None:
+        """A delivery often ends while its alert is being recorded. A failover repeats it until it is recorded."""
+        while self._changes and self._documents.is_leader():
+            await self._documents.change(self._effects)
+            self._drop_outdated()
 
     def _effects(self, catalog: Catalog) -> list[Effect]:
         self._drop_outdated()
