@@ -13,7 +13,8 @@ Invariant: `compare`, `sort_key`, `hashable_key` and the key bytes of `model.key
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import repeat
+from itertools import compress, count, repeat
+from operator import eq
 from typing import Any, Final
 
 from rewinddb.model.datum_types import BINARY, GEOMETRY, PTYPE_KEY, TIME, Datum
@@ -41,6 +42,7 @@ __all__ = [
     "key_end",
     "key_from_bytes",
     "key_range",
+    "offsets",
     "prefix_range",
     "primary_key_bytes",
     "sort_key",
@@ -119,6 +121,18 @@ def equal(left: Datum, right: Datum, pace: MaybeYield = never_yield) -> bool:
             return bool(left["epoch_time"] == right["epoch_time"])
         return left.keys() == right.keys() and all(equal(left[key], right[key], pace) for key in stepwise(left, pace))
     return bool(left == right)
+
+
+def has_native_equality(datum: Datum) -> bool:
+    """Whether Python's `==` between this and any other datum is `equal`. Python equates 0 and 1 with booleans."""
+    return datum is None or (type(datum) in _PLAIN and datum not in (0, 1))
+
+
+def offsets(items: Sequence[Datum], datum: Datum, pace: MaybeYield, start: int = 0) -> list[int]:
+    """The positions of the items that equal `datum`, counted from `start`."""
+    if has_native_equality(datum):
+        return list(compress(count(start), map(eq, items, repeat(datum))))
+    return list(compress(count(start), map(equal, stepwise(items, pace), repeat(datum), repeat(pace))))
 
 
 def hashable_key(datum: Datum, pace: MaybeYield = never_yield) -> Any:

@@ -57,6 +57,13 @@ def binary_bytes(datum: dict[str, Any]) -> bytes:
     return binascii.a2b_base64(datum["data"])
 
 
+def binary_size(datum: dict[str, Any]) -> int:
+    """The number of bytes of a (validated) binary datum, which follows from the length of its normalized text."""
+    text: str = datum["data"]
+    line_breaks = len(text) // (_LINE + 2)
+    return (len(text) - 2 * line_breaks) // 4 * 3 - text.count("=", -2)
+
+
 def validated(datum: dict[str, Any]) -> dict[str, Any]:
     """Returns the normalized binary. Raises ReqlQueryLogicError if its fields are invalid."""
     letters: bytes | None = None

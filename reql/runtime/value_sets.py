@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import repeat
 from typing import Any, Final
 
-from rewinddb.model.order import equal, hashable_key, hashable_keys
+from rewinddb.model.order import equal, has_native_equality, hashable_key, hashable_keys
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 
@@ -31,7 +31,7 @@ def has_value(env: Env, items: list[Any], value: Any) -> bool:
 
 def search(env: Env, items: list[Any], value: Any) -> bool:
     """Like `has_value`, for an array that is searched once."""
-    if value.__class__ is str:
+    if value.__class__ is str or has_native_equality(value):
         return value in items
     pace = env.pace
     return any(map(equal, repeat(value), stepwise(items, pace), repeat(pace)))

@@ -200,6 +200,16 @@ class NativeFunc(Func):
             raise
 
 
+class BatchedFunc(NativeFunc):
+    """A function that runs in another process, so that calls are cheaper together than one by one."""
+
+    __slots__ = ()
+
+    def outcomes(self, rows: list[Any]) -> Iterator[Callable[[], Any]]:
+        """Yields a function for each row that returns or raises what `call(row)` would."""
+        raise NotImplementedError
+
+
 class ConstantFunc(NativeFunc):
     """A datum that is given in place of a function."""
 

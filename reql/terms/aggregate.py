@@ -14,7 +14,7 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import Path, ReqlError, ReqlNonExistenceError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
-from rewinddb.model.pseudo_binary import binary_bytes
+from rewinddb.model.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order
 from rewinddb.reql.runtime.partial_decoding import NO_FIELDS
@@ -167,7 +167,7 @@ def count(env: Env, value: Any, *conditions: Any, path: Path) -> Any:
     datum = convert_argument(as_datum, env, condition, 1)
 
     def keep(rows: Rows) -> Rows:
-        return [row for row in rows if order.equal(row, datum, env.pace)]
+        return [rows[at] for at in order.offsets(rows, datum, env.pace)]
 
     return run_terminal(env, as_stream(env, value), CountMatching(keep, None))
 
@@ -181,7 +181,7 @@ def _count_all(env: Env, value: Any) -> Any:
     if value.__class__ is str:
         return len(value)
     if value.__class__ is dict:
-        return len(binary_bytes(value)) if d.is_ptype(value, d.BINARY) else len(value)
+        return binary_size(value) if d.is_ptype(value, d.BINARY) else len(value)
     stream = as_stream(env, value)
     if isinstance(stream, TableScan) and not stream.operations and not stream.part.bounded:
         check_batch_options(env)

@@ -7,6 +7,8 @@ elements (change_at, delete_at); negative ones count from the end.
 from __future__ import annotations
 
 from functools import partial
+from itertools import compress
+from operator import not_
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -184,7 +186,8 @@ def set_union(env: Env, left: Any, right: Any) -> list[Any]:
 def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
     """The elements of both, in the order of the second."""
     common = set(order.hashable_keys(_array(env, left), env.pace))
-    return [item for key, item in stepwise(_by_key(env, _array(env, right)).items(), env.pace) if key in common]
+    found = _by_key(env, _array(env, right))
+    return list(compress(stepwise(found.values(), env.pace), map(common.__contains__, found)))
 
 
 @term(
@@ -199,7 +202,8 @@ def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
 def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
     array = _array(env, left)
     left_out = set(order.hashable_keys(_array(env, right), env.pace))
-    return [item for key, item in stepwise(_by_key(env, array).items(), env.pace) if key not in left_out]
+    found = _by_key(env, array)
+    return list(compress(stepwise(found.values(), env.pace), map(not_, map(left_out.__contains__, found))))
 
 
 @special(Term.DIFFERENCE, "difference", "2", traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST, lifts=ALL)
@@ -242,7 +246,7 @@ def _without(env: Env, value: Any, others: Any) -> Any:
                 return []
             left_out.update(order.hashable_keys(given, env.pace))
             is_known = True
-        return [row for row, key in zip(rows, order.hashable_keys(rows, env.pace), strict=True) if key not in left_out]
+        return list(compress(rows, map(not_, map(left_out.__contains__, order.hashable_keys(rows, env.pace)))))
 
     return preserve_selection(value, as_stream(env, value).add(RowOperation("filter", (), apply)), env)
 

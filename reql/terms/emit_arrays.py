@@ -7,13 +7,14 @@ back to the closures.
 from __future__ import annotations
 
 from functools import reduce
-from operator import add
+from itertools import compress
+from operator import add, not_
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.pacing import sort_stepwise, stepwise
-from rewinddb.model.pseudo_binary import binary_bytes
+from rewinddb.model.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.code_generator import (
     FAILED,
@@ -190,11 +191,6 @@ def _contains(generator: CodeGenerator, node: Node) -> Expression:
     return Expression(found, "bool", is_name=True)
 
 
-def _offsets_in(env: Env, items: list[Any], target: Any) -> list[int]:
-    pace = env.pace
-    return [at for at, item in enumerate(stepwise(items, pace)) if order.equal(item, target, pace)]
-
-
 def _offsets_by(generator: CodeGenerator, node: Node) -> Expression:
     """Emits the offsets of the elements that satisfy a function."""
     function = _function(node)
@@ -216,7 +212,7 @@ def _offsets_of(generator: CodeGenerator, node: Node) -> Expression:
     if node.arguments[1].term == Term.FUNC:
         return _offsets_by(generator, node)
     items, target = (generator.assign(generator.write(argument)) for argument in node.arguments)
-    return Expression(f"offsets_in(env, {generator.guard(items, 'array').code}, {target.code})", "array")
+    return Expression(f"offsets_in({generator.guard(items, 'array').code}, {target.code}, env.pace)", "array")
 
 
 def _keys_of(env: Env, others: Any) -> frozenset[Any]:
@@ -230,14 +226,12 @@ _NO_KEYS: Final[frozenset[Any]] = frozenset({object()})
 def _without(env: Env, items: list[Any], keys: frozenset[Any]) -> list[Any]:
     if keys is _NO_KEYS:
         raise Bailout
-    return [
-        item
-        for item, key in zip(stepwise(items, env.pace), order.hashable_keys(items, env.pace), strict=True)
-        if key not in keys
-    ]
+    return list(
+        compress(stepwise(items, env.pace), map(not_, map(keys.__contains__, order.hashable_keys(items, env.pace))))
+    )
 
 
-RUNTIME_GLOBALS.update(offsets_in=_offsets_in, keys_of=_keys_of, without=_without)
+RUNTIME_GLOBALS.update(offsets_in=order.offsets, keys_of=_keys_of, without=_without)
 
 
 @emitter(Term.DIFFERENCE, streams=True)
@@ -279,7 +273,7 @@ def _size_of(value: Any) -> int:
     """How many bytes a binary has."""
     if not d.is_ptype(value, d.BINARY):
         raise Bailout
-    return len(binary_bytes(value))
+    return binary_size(value)
 
 
 RUNTIME_GLOBALS["size_of"] = _size_of

@@ -5,6 +5,7 @@ Row-independent work, such as compiling a regular expression, is done once per c
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -34,13 +35,25 @@ def _matches(generator: CodeGenerator, node: Node) -> str:
     text = generator.guard(generator.write(node.arguments[0]), "string").code
     generator.needs_yields = True
     if generator.is_loop_invariant(node.arguments[1]):
-        search = generator.hoist(f"searcher(env, {generator.write(node.arguments[1]).code})")
+        path = _field_path(generator, node.arguments[0]) if generator.is_unconditional else None
+        ahead = "" if path is None else f", rows, {path!r}"
+        search = generator.hoist(f"searcher(env, {generator.write(node.arguments[1]).code}{ahead})")
         return f"{search}({text})"
     return f"does_match(env, {text}, {generator.guard(generator.write(node.arguments[1]), 'string').code})"
 
 
-def _searcher(env: Env, pattern: Any) -> Any:
-    return None if pattern is FAILED else searcher(env, pattern)
+def _field_path(generator: CodeGenerator, node: Node) -> tuple[str, ...] | None:
+    """Returns ("a", "b") for `row["a"]["b"]`, and None for a term that is not the row or a field within it."""
+    if node.slot >= 0:
+        return () if node.slot == generator.row_slot else None
+    if node.term not in (Term.BRACKET, Term.GET_FIELD) or len(node.arguments) != 2:
+        return None
+    outer, name = _field_path(generator, node.arguments[0]), node.arguments[1].constant
+    return None if outer is None or name.__class__ is not str else (*outer, name)
+
+
+def _searcher(env: Env, pattern: Any, rows: Sequence[Any] = (), path: Sequence[str] = ()) -> Any:
+    return None if pattern is FAILED else searcher(env, pattern, rows, path)
 
 
 CONDITION_EMITTERS[int(Term.MATCH)] = _matches

@@ -5,14 +5,16 @@ Scripts run in `world.javascript`. This module only converts arguments and resul
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Any, Final
 
 import orjson
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import Path, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.errors import Path, ReqlError, ReqlInternalError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.reql.context.env import Env, ScriptSession
-from rewinddb.reql.runtime.values import NativeFunc, as_datum, as_number, as_string, check_array_size
+from rewinddb.reql.runtime.values import BatchedFunc, as_datum, as_number, as_string, check_array_size
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, term
 from rewinddb.reql.syntax.traits import MAY_BE_SLOW, NEEDS_MAIN_PROCESS, NONE, RUNS_ONCE
@@ -28,7 +30,7 @@ UNSUPPORTED_TYPES: Final = {
 }
 
 
-class JavascriptFunc(NativeFunc):
+class JavascriptFunc(BatchedFunc):
     """A function written in JavaScript; it takes any number of arguments."""
 
     __slots__ = ("source", "timeout_ms")
@@ -48,6 +50,27 @@ class JavascriptFunc(NativeFunc):
                 out += self._results([(row,) for row in rows[at : at + CALLS_PER_REQUEST]])
             return out
         except ReqlQueryLogicError as error:
+            if error.path is None:
+                error.path = self.path
+            raise
+
+    def outcomes(self, rows: list[Any]) -> Iterator[Callable[[], Any]]:
+        env = self.env
+        for at in range(0, len(rows), CALLS_PER_REQUEST):
+            batch = rows[at : at + CALLS_PER_REQUEST]
+            try:
+                calls = [[check_sendable(row)] for row in batch]
+            except ReqlQueryLogicError:  # the script may fail on a row before the one that cannot be sent
+                yield from (partial(self.call, row) for row in batch)
+                continue
+            for result in self._blamed(_session(env).call, env, self.source, calls, self.timeout_ms, env.array_limit):
+                yield partial(self._blamed, result_datum, env, result, self.source, self.timeout_ms)
+
+    def _blamed(self, step: Callable[..., Any], *arguments: Any) -> Any:
+        """Runs a step of a call, and attributes its error to this function."""
+        try:
+            return step(*arguments)
+        except ReqlError as error:
             if error.path is None:
                 error.path = self.path
             raise

@@ -6,7 +6,7 @@ A row that raises a non-existence error does not match, unless the filter's `def
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import repeat
+from itertools import compress, repeat
 from operator import contains
 from typing import Any, Final
 
@@ -22,7 +22,15 @@ from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.table_indexes import TableIndexes
 from rewinddb.reql.runtime.partial_decoding import fields_read
 from rewinddb.reql.runtime.row_code import USE_FALLBACK
-from rewinddb.reql.runtime.values import DATUM_TYPES, ConstantFunc, Func, NativeFunc, as_datum, yielding_rows
+from rewinddb.reql.runtime.values import (
+    DATUM_TYPES,
+    BatchedFunc,
+    ConstantFunc,
+    Func,
+    NativeFunc,
+    as_datum,
+    yielding_rows,
+)
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
@@ -63,6 +71,8 @@ class Predicate:
         if self._flat is not None:
             return self._keep_flat(rows, self._flat)
         if func.matches_object or len(func.slots) != 1:
+            if isinstance(func, BatchedFunc):
+                return list(compress(rows, map(self._is_true, func.outcomes(rows))))
             return [row for row in yielding_rows(func.env, rows) if self.holds(row)]
         code = func.row_code(len(rows))
         if code is not None:
@@ -86,6 +96,13 @@ class Predicate:
                 if self._default is not None and self._decide(error):
                     out.append(row)
         return out
+
+    def _is_true(self, outcome: Callable[[], Any]) -> bool:
+        try:
+            value = outcome()
+        except ReqlNonExistenceError as error:
+            return self._decide(error)
+        return value is not None and value is not False
 
     def _keep_flat(self, rows: list[Any], fields: list[tuple[str, Any]]) -> list[Any]:
         """Fast path for patterns of strings and numbers. Excludes booleans, which Python equates with 0 and 1."""

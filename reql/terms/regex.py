@@ -6,7 +6,7 @@ Offsets are in UTF-8 bytes, as RE2 reports them.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, partial
 from typing import Any, Final
 
@@ -135,9 +135,12 @@ SHORT_TEXT_LENGTH: Final = 1 << 12  # below this length, most searches are fast
 _LITERAL_PATTERN: Final = re.compile(r"(\(\?i\))?([^\\.+*?()\[\]{}]{0,200})\Z")
 
 
-def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
-    """Returns `does_match` for one pattern. Literal words, also joined by `|`, bypass the regex engine."""
-    general = _general_searcher(env, as_string(env, pattern))
+def searcher(env: Env, pattern: Any, rows: Sequence[Any] = (), path: Sequence[str] = ()) -> Callable[[str], bool]:
+    """Returns `does_match` for one pattern. Literal words, also joined by `|`, bypass the regex engine.
+
+    If the caller will search the field at `path` in each of `rows`, the searches that need a thread share one call.
+    """
+    general = _general_searcher(env, as_string(env, pattern), rows, path)
     words = _literal_tests(pattern)
     if words is None:
         return general
@@ -158,19 +161,53 @@ def searcher(env: Env, pattern: Any) -> Callable[[str], bool]:
     return search
 
 
-def _general_searcher(env: Env, pattern: str) -> Callable[[str], bool]:
+def _general_searcher(env: Env, pattern: str, rows: Sequence[Any], path: Sequence[str]) -> Callable[[str], bool]:
     compiled = _pattern(pattern)
     check_array_size(env, compiled.groups)
     has_little_work = _max_work(compiled, SHORT_TEXT_LENGTH) < MIN_THREADED_WORK
     search = compiled.search
+    known: dict[str, bool] | None = None
 
     def does_match(text: str) -> bool:
+        nonlocal known
         raw = text.encode()
         if has_little_work and len(raw) < SHORT_TEXT_LENGTH:
             return search(raw) is not None
-        return _search(env, compiled, raw) is not None
+        work = _max_work(compiled, len(raw))
+        if work < MIN_THREADED_WORK:
+            return search(raw) is not None
+        if known is None:
+            known = _search_together(env, compiled, _texts_at(rows, path))
+        return known[text] if text in known else _search(env, compiled, raw) is not None
 
     return does_match
+
+
+def _texts_at(rows: Sequence[Any], path: Sequence[str]) -> Iterator[str]:
+    for value in rows:
+        for name in path:
+            value = value.get(name) if value.__class__ is dict else None
+        if value.__class__ is str:
+            yield value
+
+
+def _search_together(env: Env, pattern: _Pattern, texts: Iterator[str]) -> dict[str, bool]:
+    """Searches the long texts in one call of a thread, as many as have the worst-case cost of one allowed search."""
+    threads = env.world.threads
+    if threads is None:
+        return {}
+    chosen, work_left = [], MAX_WORK
+    for text in texts:
+        work = _max_work(pattern, len(text.encode()))
+        if MIN_THREADED_WORK <= work <= work_left:
+            chosen.append(text)
+            work_left -= work
+    if not chosen:
+        return {}
+    found: dict[str, bool] = threads.run(
+        env, lambda: {text: pattern.search(text.encode()) is not None for text in chosen}
+    )
+    return found
 
 
 StringTest = tuple[Callable[[str, str], bool], str]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from rewinddb.model import order
@@ -109,14 +109,14 @@ def _drop_first(targets: list[Any], holds: Iterable[bool]) -> None:
 
 
 class OffsetStream(Stream):
-    """The positions of the rows for which a condition holds."""
+    """The positions of the rows for which a condition holds. `find` takes a chunk and its first position."""
 
-    __slots__ = ("_holds", "_passed", "inner")
+    __slots__ = ("_find", "_passed", "inner")
 
-    def __init__(self, inner: Stream, holds: Any, path: Path) -> None:
+    def __init__(self, inner: Stream, find: Callable[[Rows, int], Rows], path: Path) -> None:
         super().__init__(inner.is_array, inner.is_infinite, inner.path if inner.path is not None else path)
         self.inner = inner
-        self._holds = holds
+        self._find = find
         self._passed = 0
         self.ordered = True
 
@@ -126,8 +126,7 @@ class OffsetStream(Stream):
             return None
         passed = self._passed
         self._passed += len(rows)
-        holds = self._holds
-        return [at for at, row in enumerate(rows, passed) if holds(row)]
+        return self._find(rows, passed)
 
     def close(self) -> None:
         self.inner.close()
@@ -136,11 +135,14 @@ class OffsetStream(Stream):
 @term(Term.OFFSETS_OF, "offsets_of", "2", needs_path=True, traits=PROPAGATES_ROWS, lifts=ALL)
 def offsets_of(env: Env, value: Any, target: Any, *, path: Path) -> Any:
     if isinstance(target, Func):
-        holds: Any = Predicate(target).holds
+        holds = Predicate(target).holds
+
+        def find(rows: Rows, start: int) -> Rows:
+            return [at for at, row in enumerate(rows, start) if holds(row)]
     else:
         datum = convert_argument(as_datum, env, target, 1)
 
-        def holds(row: Any) -> bool:
-            return order.equal(row, datum, env.pace)
+        def find(rows: Rows, start: int) -> Rows:
+            return order.offsets(rows, datum, env.pace, start)
 
-    return materialize_if_array(env, OffsetStream(ungrouped_stream(env, value), holds, path))
+    return materialize_if_array(env, OffsetStream(ungrouped_stream(env, value), find, path))

@@ -27,6 +27,7 @@ MAX_JSON_VALUES: Final = 4_000_000  # parsing cannot yield, and takes a second f
 
 _SPACES: Final = [*range(9, 14), 32, 133, 160, 5760, *range(8192, 8203), 8232, 8233, 8239, 8287, 12288]
 _WORD: Final = re.compile(f"[^{''.join(map(chr, _SPACES))}]+")
+_PYTHON_ONLY_SPACES: Final = "\x1c\x1d\x1e\x1f"  # `str.split` also splits at these
 
 
 def _as_separator(env: Env, value: Any) -> str | None:
@@ -65,7 +66,7 @@ def split(env: Env, text: str, separator: str | None = None, max_splits: int = -
 
 def _words(text: str, max_splits: int, pace: MaybeYield) -> list[str]:
     if len(text) <= max_splits:  # then there are fewer words than the limit
-        return _WORD.findall(text)
+        return _WORD.findall(text) if any(map(text.__contains__, _PYTHON_ONLY_SPACES)) else text.split()
     parts: list[str] = []
     for word in paced(_WORD.finditer(text), pace):
         if len(parts) == max_splits:

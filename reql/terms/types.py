@@ -9,7 +9,7 @@ from typing import Any, Final, NotRequired, TypedDict
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.pacing import paced
-from rewinddb.model.pseudo_binary import binary_bytes, make_binary
+from rewinddb.model.pseudo_binary import binary_bytes, binary_size, make_binary
 from rewinddb.model.rethinkdb.function_blob import from_func_term
 from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDefinition, dumped_fields
@@ -287,7 +287,7 @@ def info(env: Env, value: Any) -> dict[str, Any]:
         out["source_code"] = _source_code(value)
     elif not isinstance(value, Value) and value is not None and value is not d.MINVAL and value is not d.MAXVAL:
         if d.is_ptype(value, d.BINARY):
-            out["count"] = len(binary_bytes(value))
+            out["count"] = binary_size(value)
         out["value"] = d.pretty_text(value, env.pace)
     return out
 

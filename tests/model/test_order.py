@@ -5,8 +5,9 @@ from __future__ import annotations
 import itertools
 
 from rewinddb.model.datum_types import MAXVAL, MINVAL
-from rewinddb.model.order import compare, equal, hashable_key
-from rewinddb.model.pseudo_binary import make_binary
+from rewinddb.model.order import compare, equal, hashable_key, offsets
+from rewinddb.model.pacing import never_yield
+from rewinddb.model.pseudo_binary import binary_size, make_binary
 from rewinddb.model.pseudo_time import make_time
 
 ASCENDING = [
@@ -52,3 +53,14 @@ def test_equal_but_not_identical():
     assert equal(make_time(1, "+01:00"), make_time(1))
     assert not equal(1, True) and not equal([0], [False]) and not equal({"a": 1}, {"a": True})  # noqa: FBT003
     assert hashable_key(1) != hashable_key(True) and hashable_key("a") != hashable_key(["a"])  # noqa: FBT003
+
+
+def test_offsets_are_those_of_the_equal_items():
+    items = [*ASCENDING, -0.0, 2, 2, "2", "", [True], make_time(0), {**make_time(0), "timezone": "+01:00"}]
+    for datum in items:
+        assert offsets(items, datum, never_yield, 5) == [at + 5 for at, item in enumerate(items) if equal(item, datum)]
+
+
+def test_size_of_a_binary_follows_from_its_text():
+    sizes = list(range(300))
+    assert [binary_size(make_binary(bytes(size))) for size in sizes] == sizes

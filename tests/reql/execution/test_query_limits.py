@@ -158,6 +158,15 @@ def test_long_search_runs_in_a_thread(run: Any, world: Any) -> None:
     assert run(r.expr("ab").match("b$")["start"]) == 1
     assert len(ran) == 1
 
+    ran.clear()
+    words = "|".join(f"word{n}x" for n in range(1000, 9000, 79))
+    world.make_table(
+        "t", [{"id": n, "a": {"text": f"{'é ' * 5000}word{1000 + 79 * (n % 3) * 0.5:.0f}x"}} for n in range(96)]
+    )
+    found = r.table("t").coerce_to("array").filter(lambda row: row["a"]["text"].match(words))["id"]
+    assert sorted(run(found)) == [n for n in range(96) if n % 3 != 1]
+    assert 0 < len(ran) < 24, "the rows of a chunk share a thread"
+
 
 @pytest.mark.slow
 def test_index_function_over_the_step_limit_skips_its_row() -> None:

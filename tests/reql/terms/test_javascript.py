@@ -119,3 +119,20 @@ def test_javascript_index_function_is_rejected(world, failure):
 def test_can_be_disabled(world, failure):
     world.javascript = None
     assert failure(r.js("1"))[0] == "ReqlOpFailedError"
+
+
+def test_filter_sends_its_rows_together(run, monkeypatch):
+    sizes, call = [], Session.call
+    monkeypatch.setattr(Session, "call", lambda *given: sizes.append(len(given[3])) or call(*given))
+    kept = r.expr(list(range(100))).filter(r.js("(function (n) { return [null, false, 0, ''][n % 4]; })"))
+    assert run(kept) == [n for n in range(100) if n % 4 > 1]
+    assert sum(sizes) == 100 and len(sizes) < 5
+
+
+@pytest.mark.parametrize(
+    ("rows", "message"),
+    [([1, 2, 3], "2"), ([2, r.binary(b"")], "2"), ([1, r.binary(b""), 2], "`r.binary` data cannot be used in `r.js`.")],
+)
+def test_filter_reports_the_first_failing_row(failure, rows, message):
+    query = r.expr(rows).filter(r.js("(function (n) { if (n > 1) throw n; return true; })"))
+    assert failure(query) == ("ReqlQueryLogicError", message, [1])

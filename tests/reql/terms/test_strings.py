@@ -87,3 +87,8 @@ def test_json_of_a_stored_row_matches_json_of_the_datum(run, table, text_of):
     run(r.table("t").insert([{"z": '".5,"', "id": at, "c": {"y": at / 7, "x": "\x01" * (at % 2)}} for at in range(99)]))
     one_by_one = [run(text_of(r.expr(row))) for row in run(r.table("t").order_by("id"))]
     assert sorted(map(str, run(r.table("t").map(text_of)))) == sorted(map(str, one_by_one))
+
+
+def test_words_end_only_at_white_space(run):
+    assert run(r.expr(" a\x1cb\u2028c\xa0d\n").split()) == ["a\x1cb", "c", "d"]
+    assert run(r.expr(" a\u200bb\u2028c\xa0d\n").split()) == ["a\u200bb", "c", "d"]
