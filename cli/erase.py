@@ -95,7 +95,7 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
         else:
             places = "all servers, branches and vaults"
             if row.get("dropped"):
-                places = "all servers, and this cluster's older backups and log are deleted"
+                places = "the places that this purge reaches" if row["remains"] else "all servers and vaults"
             elif row["remains"]:
                 places = "all servers and branches, and this cluster's older backups and log are deleted"
             yield f"The bytes are removed from {places}. The recovery window{since} is gone."

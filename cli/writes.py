@@ -152,9 +152,10 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
         row["kept_bytes"] = sum(one.size for one in kept if one.drop == row["drop"]) or None
     drops.sort(key=itemgetter("drop"), reverse=True)
     rows = [(str(row["drop"]), row["time"], _format_origin(row), _restore_command(row["command"])) for row in drops]
-    lines = (
-        format_table(("DROP", "TIME", "WHO", "RESTORE WITH"), rows) if drops else [f"The log has no drop of {name}."]
-    )
+    is_restricted = not members  # the server does not tell other users whether it hides a dropped table
+    nothing = f"No drop of {name} is visible." if is_restricted else f"The log has no drop of {name}."
+    lines = format_table(("DROP", "TIME", "WHO", "RESTORE WITH"), rows) if drops else [nothing]
+    lines += ["This user may not see all drops and kept tables. Run the command as `admin` to see them."] * is_restricted
     lines += [*format_kept_tables(kept), *format_held_history(members)]
     if result["more"]:
         lines.append(f"{plural(result['more'], 'older query is', 'older queries are')} not shown.")
@@ -164,7 +165,7 @@ def list_drops(output: Output, server: ConnectionParams, name: TableName) -> NoR
 
 
 def _read_members(client: AdminClient) -> list[Row]:
-    """Only `admin` may read them. Others see the drops without their kept rows."""
+    """Returns none unless the user is `admin`, who alone may read them."""
     try:
         return list(client.run(system_table("members"), "read the table members"))
     except ToolFailed as error:

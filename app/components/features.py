@@ -65,8 +65,7 @@ class Features:
         self._context = context
         self._readers = readers
         self._views = views
-        self._retention = retention
-        self._disk_usage = storage.disk_space.usage
+        self._retention, self._disk_usage = retention, storage.disk_space.usage
         settings, checkpoints = context.settings, storage.checkpoints
 
         self.backups = create_backup_service(context, checkpoints=checkpoints, log_limit=log_limit)

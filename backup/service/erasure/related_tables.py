@@ -151,10 +151,11 @@ class TableGraph:
             )
         if not names:
             raise BadSetting(f"No table {'' if '.' in name else 'of '}{name} was dropped in the available history.")
-        planned = [coverage for one in names for coverage in self.cover(one, no_keys, with_copies=False)]
-        covered = {table_id: relation for one in planned for table_id, relation in one.covered.items()}
-        spared = {table_id: why for one in planned for table_id, why in one.spared.items() if table_id in self.live}
-        return [Coverage(no_keys, planned[0].primary_key, covered, spared)]
+        own = self._members(table_id for one in names for table_id in self._last_named(one))
+        sources = self._sources_of(own, lambda source: True, own)[1]
+        spared = dict.fromkeys(self._copies_of(own, lambda source: True) & self.live, Relation.COPY)
+        spared |= dict.fromkeys(sources & self.live, Relation.SOURCE)
+        return [Coverage(no_keys, self.records[max(own)].primary_key, dict.fromkeys(own, Relation.OWN), spared)]
 
     def cover_in_branch(self, erasure: Erasure) -> list[Coverage]:
         """Plans in a branch an erasure of its server.

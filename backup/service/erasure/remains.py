@@ -62,9 +62,22 @@ def of_other_clusters(vault: VaultDocument, others: Iterable[OtherCluster], is_p
             )
 
 
-def warnings_of_other_clusters(others: Iterable[OtherCluster]) -> Iterator[str]:
+def obstacles_to_dropped(others: Iterable[OtherCluster]) -> Iterator[str]:
+    """An erasure of dropped tables has no keys that could hide rows, so it must delete all that a restore can read."""
     for other in others:
-        if other.is_predecessor and not other.hides_rows:
+        if other.is_predecessor and other.protection:
+            yield f"A restore would still read the earlier cluster {other.url}: {other.protection}."
+
+
+def in_parent_server() -> Remainder:
+    return Remainder(where="the server of this branch", what="its own tables and history", until="you erase them there")
+
+
+def warnings_of_other_clusters(others: Iterable[OtherCluster], has_keys: bool = True) -> Iterator[str]:
+    for other in others:
+        if not has_keys:
+            yield from [f"A restore from {other.url} still returns the rows that it has."] * bool(other.protection)
+        elif other.is_predecessor and not other.hides_rows:
             yield f"A restore from the earlier cluster {other.url} still returns the rows. {EXTENDING_ERASURES}"
         elif not other.hides_rows:
             yield f"A restore from {other.url} still returns the rows that it has."

@@ -93,7 +93,8 @@ class ErasureRunner:
         covered, _ = await self._preview(job, past, keys, counted, past.is_unread)
         if row.purge:
             await self._wait_for_first_reports(job)
-            self._check_purge([*unread, *await self._wait_for_room(job, covered)])
+            obstacles = remains.obstacles_to_dropped(chain(*self._others.values())) if row.dropped else ()
+            self._check_purge([*unread, *obstacles, *await self._wait_for_room(job, covered)])
         if row.dry_run:
             if backups.replicated is not None:
                 await backups.replicated.delete_rows(job, dict.fromkeys(covered, ()))
@@ -210,14 +211,15 @@ class ErasureRunner:
             for one in remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=True)
         ]
         deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
-        deleted += self._remains_in_branches() if row.dropped else ()  # where the tables may not be dropped
+        if row.dropped:  # the tables may not be dropped there
+            deleted += [*self._remains_in_branches(), *[remains.in_parent_server()] * self._backups.history.is_branch]
         window = self._backups.recovery_window()
         job.row = replace(
             row,
             warnings=[
                 *row.warnings,
                 *(f"Versions may be missing from the counts. {error}" for error in counted.errors if not past.unread),
-                *remains.warnings_of_other_clusters(chain(*self._others.values())),
+                *remains.warnings_of_other_clusters(chain(*self._others.values()), has_keys=not row.dropped),
             ],
             remains=[*(others + deleted if row.purge else self._remains()), *self._remains_at_source(covered)],
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,

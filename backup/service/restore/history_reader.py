@@ -91,7 +91,7 @@ class HistoryReader:
         self._sleeper = sleeper
         self.scratch_dir = scratch_dir
         self._check_time = check_time
-        self._is_branch = is_branch
+        self.is_branch = is_branch
         self.queue = WorkerQueue()
 
     # -- history queries
@@ -203,7 +203,7 @@ class HistoryReader:
                         break
                     error.hint = ""  # the hint names the backup that is tried next
         assert first is not None
-        if self._is_branch:
+        if self.is_branch:
             raise self._explain_in_branch(first)
         if first.kind in BEYOND_HISTORY and has_read_own:
             first.hint = f"{self.describe_start()} {first.hint}".strip()

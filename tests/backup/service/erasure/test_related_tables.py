@@ -40,6 +40,20 @@ def tables():
     return tables
 
 
+def test_purge_of_dropped_tables_covers_namesakes_and_names_their_live_copies(tables):
+    no_keys = KeyDigests.of("secret", [])
+    tables.drop(1)
+    second = tables.create("t")
+    copy = tables.restore(second, "copy")
+    with pytest.raises(BadSetting, match=r"db\.t still exists"):
+        graph(tables).cover_dropped("db.t", no_keys)
+    tables.drop(second)
+    [coverage] = graph(tables).cover_dropped("db.t", no_keys)
+    assert (coverage.covered, coverage.spared) == ({1: OWN, second: OWN}, {copy: COPY})
+    with pytest.raises(BadSetting, match=r"No table db\.u was dropped"):
+        graph(tables).cover_dropped("db.u", no_keys)
+
+
 def test_table_is_followed_through_restores_and_renames(tables):
     second = tables.restore(1, "t")
     tables.drop(second)
