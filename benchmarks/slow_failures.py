@@ -24,6 +24,7 @@ from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 LIMIT_S: Final = 120
+SETTLING_S: Final = 3.0  # in which a new server stores its name, and learns of the alert target
 FAILOVERS: Final = 9
 SMALL_ROW: Final = ROWS.insert({})
 
@@ -67,6 +68,7 @@ def _cluster(size: int, command: tuple[str, ...]) -> Iterator[DegradableCluster]
         tempfile.TemporaryDirectory() as directory,
         closing(DegradableCluster(Path(directory), size, {}, command=command)) as cluster,
     ):
+        time.sleep(SETTLING_S)
         yield cluster
 
 

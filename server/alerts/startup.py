@@ -67,13 +67,17 @@ def start_alerting(
     context.issues.add(share_leader_issues(SUBJECT, service.issues, cluster, context.shared_status))
     accidents = AccidentReporter(context.replica.destructive, documents, context.propose, is_recoverable, seconds)
 
+    def watch() -> None:
+        if has_watchdog:
+            watchdog.watch(service.enabled_targets(), source())
+
     def tick() -> None:
         accidents.tick()
         store.tick()
         service.tick()
-        if has_watchdog:
-            watchdog.watch(service.enabled_targets(), source())
+        watch()
 
+    watch()  # an earlier task of the first tick may already block
     return tick
 
 
