@@ -127,7 +127,7 @@ class RaftCore(RaftState):
             self.led_term = self.raft_term
         if self.role is Role.LEADER:
             self._tick_leader()
-        elif self.election_elapsed >= self.campaign_ticks() and self.is_promotable:
+        elif self.election_timeout <= self.election_elapsed >= self.campaign_ticks() and self.is_promotable:
             self.election_elapsed = 0
             candidate.on_hup(self, _HUP)
 

@@ -82,8 +82,16 @@ class Member:
 
 def current_members(catalog: Catalog, cluster_id: str) -> dict[int, Member]:
     """Returns the members by ID, oldest first: voters and learners, reachable or not, until their removal commits."""
-    documents = read_member_documents(catalog, cluster_id)
-    return {member_id: member for member_id, member in sorted(documents.items()) if not member.is_removed}
+    known = catalog.derived(_members_by_cluster)
+    if cluster_id not in known:
+        documents = sorted(read_member_documents(catalog, cluster_id).items())
+        known[cluster_id] = {member_id: member for member_id, member in documents if not member.is_removed}
+    return known[cluster_id].copy()
+
+
+def _members_by_cluster(catalog: Catalog) -> dict[str, dict[int, Member]]:
+    """The cache of `current_members` for one revision of the catalog. Periodic work asks every second."""
+    return {}
 
 
 def read_member_documents(catalog: Catalog, cluster_id: str) -> dict[int, Member]:

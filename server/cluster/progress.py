@@ -18,6 +18,7 @@ from collections import Counter, deque
 from collections.abc import Callable
 from enum import StrEnum
 from itertools import islice
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 import msgspec
@@ -69,6 +70,10 @@ class _Second(NamedTuple):
     was_leader: bool
 
 
+_SYNC_S: Final[Callable[[_Second], float]] = attrgetter("sync_s")
+_IS_SLOW: Final[Callable[[_Second], bool]] = attrgetter("is_slow")
+
+
 class ProgressMonitor:
     """Call `tick` once per second.
 
@@ -102,12 +107,12 @@ class ProgressMonitor:
     @property
     def longest_sync_ms(self) -> float:
         """The longest WAL sync of the last minute."""
-        return 1000 * max((second.sync_s for second in self._history), default=0.0)
+        return 1000 * max(map(_SYNC_S, self._history), default=0.0)
 
     @property
     def slow_seconds(self) -> int:
         """How many seconds of the last minute were slow."""
-        return sum(second.is_slow for second in self._history)
+        return sum(map(_IS_SLOW, self._history))
 
     @property
     def is_slow_leader(self) -> bool:

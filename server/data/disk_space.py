@@ -19,6 +19,7 @@ import os
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -50,11 +51,12 @@ class Levels(NamedTuple):
     margin: int
     reserve: int
 
-    @classmethod
-    def of(cls, disk_bytes: int) -> Levels:
+    @staticmethod
+    @lru_cache(maxsize=16)
+    def of(disk_bytes: int) -> Levels:
         reserve = min(MAX_RESERVED_BYTES, disk_bytes // 10)
         history = max(min(MAX_HISTORY_BYTES, disk_bytes // 20), 2 * reserve)
-        return cls(
+        return Levels(
             warning=max(min(MAX_WARNING_BYTES, disk_bytes // 10), 3 * reserve),
             history=history,
             nearly_full=min(MAX_NEARLY_FULL_BYTES, history * 7 // 8),
@@ -173,14 +175,15 @@ class Disk:
 
     def _measure(self) -> Space:
         """Returns the space that would be free without the scratch files."""
-        usage, now_s = self.usage, self._seconds()
-        real = self._measure_disk(self.path)
-        levels, usage.scratch_bytes = real.levels, 0
-        if real.free_bytes < levels.warning:
-            usage.scratch_bytes = self._recent_scratch_bytes(now_s)
-            real = max(real, self._measure_disk(self.path))  # a job may have ended while they were listed
+        usage, real = self.usage, self._measure_disk(self.path)
         usage.free_bytes, usage.disk_bytes = real
-        space = real.plus(usage.scratch_bytes)
+        levels, usage.scratch_bytes = Levels.of(real.disk_bytes), 0
+        if real.free_bytes >= levels.warning:
+            self._is_low, self._nearly_full_s = False, None
+            return real
+        usage.scratch_bytes = self._recent_scratch_bytes(now_s := self._seconds())
+        real = max(real, self._measure_disk(self.path))  # a job may have ended while they were listed
+        usage.free_bytes, space = real.free_bytes, real.plus(usage.scratch_bytes)
         was_low, self._is_low = self._is_low, space.free_bytes < levels.warning
         if self._is_low and not was_low:
             log.warning("%s", self._describe())

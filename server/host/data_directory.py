@@ -316,7 +316,7 @@ class DataDirectory:
     def check(self) -> None:
         """Raises FolderGone if the path no longer leads to this directory, where writes would then be lost."""
         try:
-            is_same = os.path.samestat(os.fstat(self._lock), (self.path / "lock").stat())
+            is_same = os.path.samestat(os.fstat(self._lock), os.stat(f"{self.path}/lock"))  # noqa: PTH116 (often)
         except FileNotFoundError:
             is_same = (self.path / "identity.json").exists()
         if not is_same:
