@@ -58,6 +58,7 @@ PARTS: Final = {
         f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
     ),
     "filters": Part(QUERIES, "filters --rows 5000 --rows 50000 --rounds 9", "--rounds 1"),
+    "documents": Part(QUERIES, "documents", "--rounds 1"),
     "schemas": Part(QUERIES, "schemas", "--rows 1000 --rounds 1"),
     "invalid_rows": Part(QUERIES, "invalid_rows", "--rounds 1"),
     "subscribers": Part(QUERIES, "scale subscribers --rounds 3", "--users 20 --rounds 1"),

@@ -1,4 +1,4 @@
-"""Coordinates an engine's caches: the RocksDB block cache, the row cache and the index lookup cache.
+"""Coordinates an engine's caches: the RocksDB block cache, the row cache, the index lookup cache and the lazy rows.
 
 Together they use `RocksSettings.cache_bytes`, including after that budget is reduced.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
+from rewinddb.model.lazy_row import LAZY_ROWS
 from rewinddb.storage.cache_buffer import CacheBuffer
 from rewinddb.storage.index_lookups import IndexLookupCache, Scan
 from rewinddb.storage.rocks_options import RocksSettings, new_block_cache
@@ -36,6 +37,8 @@ class EngineCaches:
         self._buffer = CacheBuffer(settings.buffer_bytes)
         self.rows = RowCache(read, read_many, settings.recent_bytes, self._buffer if settings.buffers_rows else None)
         self.lookups = IndexLookupCache(scan, self._buffer)
+        if settings.is_main:
+            LAZY_ROWS.resize(settings.lazy_rows_bytes)
 
     def block_bytes_unless_full(self) -> int | None:
         """The usage of the block cache while every load raises it, else None."""
@@ -64,6 +67,8 @@ class EngineCaches:
         self._buffer.clear(settings.buffer_bytes)
         self.lookups.forget()
         self.rows.shrink(settings.recent_bytes, self._buffer if settings.buffers_rows else None)
+        if settings.is_main:
+            LAZY_ROWS.resize(settings.lazy_rows_bytes)
         return self._free_blocks(settings.block_cache_bytes)
 
     def _free_blocks(self, target_bytes: int) -> Iterator[int]:

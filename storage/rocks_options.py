@@ -27,6 +27,8 @@ SLOWDOWN_FILES: Final = 30  # level 0 file count at which writes slow down and f
 MAX_MANIFEST_BYTES: Final = 4 << 20  # enough to list 20,000 files; see `wiping._renew_manifest`
 RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
+LAZY_ROWS_SHARE: Final = 16  # 1/N of the main engine's cache is for large rows with their offsets (`model/lazy_row`)
+MAX_LAZY_ROWS_BYTES: Final = 64 << 20
 BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows
 LOOKUPS_SHARE: Final = 16  # 1/N of a small cache is for `cache_buffer`, which then holds only index lookups
 UNFILTERED_FILES_SHARE: Final = 2 * RESERVED_SHARE  # 1/N of the open file limit is for `unfiltered_options`
@@ -55,6 +57,11 @@ class RocksSettings:
         return min(self.cache_bytes // RECENT_SHARE, MAX_RECENT_BYTES)
 
     @property
+    def lazy_rows_bytes(self) -> int:
+        """A process has one cache of lazy rows, which its main engine accounts for."""
+        return min(self.cache_bytes // LAZY_ROWS_SHARE, MAX_LAZY_ROWS_BYTES) if self.is_main else 0
+
+    @property
     def buffers_rows(self) -> bool:
         """Whether `cache_buffer` holds rows. It does if it is larger than `recent_bytes` can be."""
         return self.cache_bytes // BUFFER_SHARE > MAX_RECENT_BYTES
@@ -68,7 +75,8 @@ class RocksSettings:
     @property
     def block_cache_bytes(self) -> int:
         """The remainder of the cache budget."""
-        return self.cache_bytes - self.recent_bytes - self.buffer_bytes - self.buffer_bytes // BUFFER_SLOTS_SHARE
+        rows_bytes = self.recent_bytes + self.lazy_rows_bytes
+        return self.cache_bytes - rows_bytes - self.buffer_bytes - self.buffer_bytes // BUFFER_SLOTS_SHARE
 
     @property
     def write_buffer_bytes(self) -> int:

@@ -37,8 +37,8 @@ from rewinddb.model.index_function import (
     component_terms,
     omitted_primary_key,
 )
+from rewinddb.model.lazy_row import differing_fields
 from rewinddb.model.scan_pause import LongScan
-from rewinddb.storage.changed_fields import FieldComparer, can_be_compared, field_comparer, union
 from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, TAGS, long_entries, primary_key_in
@@ -103,7 +103,7 @@ class Sindex:
         self.has_unlimited_keys = mark == UNLIMITED_KEYS
         self.has_long_keys = mark == LONG_KEYS
         self.function: IndexFunction | None = None
-        self.fields: Fields | None = None  # the fields that decide a row's keys, if known and comparable
+        self.fields: Fields | None = None  # the fields that decide a row's keys, if known
         self.restart()
 
     def restart(self) -> None:
@@ -197,14 +197,14 @@ def has_omitted_rows(index: Index, marker: bytes | None) -> bool:
 class IndexedTable:
     """A table and its secondary indexes, as needed on the write path."""
 
-    __slots__ = ("_decode", "_differing", "appended_index", "prefix", "sindexes", "written_index")
+    __slots__ = ("_decode", "_fields", "appended_index", "prefix", "sindexes", "written_index")
 
     def __init__(self, table_id: int) -> None:
         self.prefix = table_prefix(table_id)
         self.sindexes: list[Sindex] = []
         self.written_index = 0  # the last entry that changed a row since it was loaded,
         self.appended_index = 0  # and the last one that only appended packed rows
-        self._differing: FieldComparer | None = None  # compares the fields of all indexes, if they are known
+        self._fields: Fields = frozenset()  # those of all indexes whose fields are known
         self._decode: Decode | None = None  # reads the fields of all indexes
 
     def remove(self, sindex: Sindex) -> None:
@@ -214,18 +214,17 @@ class IndexedTable:
     def set_function(self, sindex: Sindex, function: IndexFunction) -> None:
         """Sets the function that computes an index's keys."""
         sindex.function = function
-        if function.fields is not None and can_be_compared(function.fields):
-            sindex.fields = function.fields
+        sindex.fields = function.fields
         self._update_fields()
 
     def touched(self, old: bytes | None, new: bytes | None) -> list[Sindex]:
         """The indexes that a row change may affect.
 
-        Computing the keys takes 3 µs plus 2.5 µs per index; comparing the indexed fields takes 2 µs.
+        Computing the keys takes 3 µs plus 2.5 µs per index; comparing the indexed fields decodes no value.
         """
-        if self._differing is None or old is None or new is None:
+        if not self._fields or old is None or new is None:
             return self.sindexes
-        changed = self._differing(old, new)
+        changed = differing_fields(self._fields, old, new)
         return [sindex for sindex in self.sindexes if sindex.fields is None or not sindex.fields.isdisjoint(changed)]
 
     def update_entries(
@@ -267,16 +266,20 @@ class IndexedTable:
                 changes[ready_key(sindex.index_id)] = LONG_KEYS
 
     def _update_fields(self) -> None:
-        fields = union(sindex.fields for sindex in self.sindexes)
-        self._differing = field_comparer(fields) if fields else None
+        self._fields = _union(sindex.fields for sindex in self.sindexes)
         self._decode = None
+
+
+def _union(sets: Iterable[Fields | None]) -> Fields:
+    """The union of the sets that are not None."""
+    return frozenset().union(*(fields for fields in sets if fields is not None))
 
 
 def joint_decoder(sindexes: Iterable[Sindex]) -> Decode:
     """A decoder for the fields that these indexes read. At least one index must have its function set."""
     functions = [sindex.function for sindex in sindexes if sindex.function is not None]
     reads_all = any(function.fields is None for function in functions)
-    return functions[0].decoder(None if reads_all else union(function.fields for function in functions))
+    return functions[0].decoder(None if reads_all else _union(function.fields for function in functions))
 
 
 def entry_keys(prefix: bytes, index_keys: list[bytes], primary_key: bytes) -> list[bytes]:

@@ -228,6 +228,8 @@ class CompiledQuery:
 
     def __init__(self, root: Node, compiler: Compiler) -> None:
         self.root = root
+        if root.plan is not None:
+            root.plan.is_result = True
         spec = ROOT_TERMS.get(root.term)
         if spec is not None:
             has_args = any(argument.term == Term.ARGS for argument in root.arguments)

@@ -260,7 +260,7 @@ class ResumableRangeFeed(ResumableFeed, RangeFeed):
         if is_erased or not (self._source.index_id or len(maps) < len(self._transformations)):
             for old in apply_to_row(self._env, maps, change.old()):
                 if order.equal(old, change.old()) or order.equal(old, key):  # the subscriber can identify the row
-                    new = None if change.new_text is None else self._transform(change.new())
+                    new = None if change.new_text is None else self._transform(change.new_text, change.new)
                     return [self.options.pair(old, new)] * self._copies_by_key(change.key)
         row = "a row that has been erased" if is_erased else f"the row {d.dumps(key).decode()} before the position"
         raise refusal(

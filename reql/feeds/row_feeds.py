@@ -6,10 +6,12 @@ The JSON output for a change is cached on its link, so only the first of several
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cached_property
 from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, differing_fields, lazy_row
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.responses import ATOM_FEED
@@ -17,10 +19,12 @@ from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, SharingFeed, apply_to_row
+from rewinddb.reql.streams.operations import RowReads, reads_of
 from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
 from rewinddb.reql.tables.row_writer import is_changed
 
 CHUNK_BYTES: Final = 1 << 20
+OWN_DECODING_SHARE: Final = 32  # a feed decodes a value for itself only if it is at most 1/N of the row
 MAX_YIELDS_PER_CHANGE: Final = 12  # a change that takes more steps to examine is left to the reader's fiber
 
 
@@ -72,7 +76,10 @@ class RowChangeFeed(SharingFeed):
             if (texts := link.cached(self._output_key)) is not None:
                 return texts
             changes = link.changes if self.options.squash_s is None else squashed(link.changes)
-            return self._output_of(env, self.elements(changes), link)
+            if self.operations or not self._is_literal:
+                return self._output_of(env, self.elements(changes), link)
+            link.cache(self._output_key, texts := self._serialize(changes))
+            return texts
         return []
 
     def _is_visible(self, change: SharedChange) -> bool:
@@ -207,9 +214,22 @@ class RangeFeed(RowChangeFeed):
         finally:
             self._release_view()
 
-    def _transform(self, row: Any) -> Any:
+    @cached_property
+    def _reads(self) -> RowReads | None:
+        return reads_of(self._transformations)
+
+    def _small_part(self, text: bytes) -> dict[str, Any] | None:
+        """Decodes what the transformations read of a large row. None if that is much: all feeds then share the row."""
+        reads = self._reads
+        row = None if reads is None else lazy_row(text)
+        if reads is None or row is None or not reads.required <= row.members.keys():
+            return None
+        return row.read_small(reads.tree, len(text) // OWN_DECODING_SHARE)
+
+    def _transform(self, text: bytes, decode: Callable[[], Any]) -> Any:
         """Applies the transformations to a row. Returns None if they filter it out."""
-        rows = apply_to_row(self._env, self._transformations, row)
+        part = self._small_part(text) if len(text) >= MIN_LAZY_BYTES else None
+        rows = apply_to_row(self._env, self._transformations, decode() if part is None else part)
         return rows[0] if rows else None  # a row mapped to null counts as filtered out
 
     def elements(self, changes: list[Any]) -> Rows:
@@ -225,8 +245,8 @@ class RangeFeed(RowChangeFeed):
                     continue
                 if self.options.squash_s is not None:
                     before, after = min(before, 1), min(after, 1)
-            old = self._transform(change.old()) if before and change.old_text is not None else None
-            new = self._transform(change.new()) if after and change.new_text is not None else None
+            old = self._transform(change.old_text, change.old) if before and change.old_text is not None else None
+            new = self._transform(change.new_text, change.new) if after and change.new_text is not None else None
             # Under `get_all("a", "b", index="tags")`, a row whose tags go from ["a", "b"] to ["a"] was in the range
             # twice, and is now there once. The subscriber gets one change and one removal.
             both = min(before, after)
@@ -284,9 +304,23 @@ def squashed(changes: list[SharedChange]) -> list[Any]:
     for change in changes:
         found = by_key.get(change.key)
         by_key[change.key] = change if found is None else _Squashed(getattr(found, "first", found), change)
-    return [
-        change for change in by_key.values() if is_changed(change.old(), change.old_text, change.new(), change.new_text)
-    ]
+    return list(filter(_changes_row, by_key.values()))
+
+
+def _changes_row(change: SharedChange | _Squashed) -> bool:
+    """Whether the values differ. Of large rows it decodes only the fields whose texts differ, if those are small."""
+    old_text, new_text = change.old_text, change.new_text
+    if old_text is None or new_text is None or old_text == new_text:
+        return old_text != new_text
+    if (old := lazy_row(old_text)) is not None and (new := lazy_row(new_text)) is not None:
+        names = differing_fields(frozenset(old.members).union(new.members), old_text, new_text)
+        if len(names) <= MAX_PATHS:
+            before, now = (
+                row.read_small(dict.fromkeys(names), len(row.text) // OWN_DECODING_SHARE) for row in (old, new)
+            )
+            if before is not None and now is not None:
+                return not order.equal(before, now)
+    return is_changed(change.old(), old_text, change.new(), new_text)
 
 
 class PointFeed(RowChangeFeed):

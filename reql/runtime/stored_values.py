@@ -12,6 +12,7 @@ from typing import Any
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
+from rewinddb.model.lazy_row import MIN_LAZY_BYTES, LazyRow, lazy_row
 from rewinddb.model.pacing import MaybeYield, never_yield, paced_sort, stepwise
 from rewinddb.reql.context.env import TableSource
 
@@ -144,6 +145,11 @@ class SingleSelection(Value):
         if self._find is not None:
             self.datum()
         return b"null" if self._text is None else self._text
+
+    def large_row(self) -> LazyRow | None:
+        """The row with its offsets, if it is large, and has been read but not decoded."""
+        text = self._text
+        return None if text is None or len(text) < MIN_LAZY_BYTES or self._loaded else lazy_row(text)
 
     def datum(self) -> Any:
         if not self._loaded:

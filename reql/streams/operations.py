@@ -5,14 +5,15 @@ Both work on whole chunks, and retain no row longer than needed.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from rewinddb.model.errors import Path
 from rewinddb.model.index_function import Fields
+from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, PathTree, path_tree
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.partial_decoding import fields_read, paths_read
 from rewinddb.reql.streams.row_steps import RowStep, function_step
 from rewinddb.reql.syntax.output_size import growth_of
 
@@ -27,6 +28,7 @@ class Operation:
 
     Attributes:
         expands: One row may produce any number of rows, so `expand` yields them in chunks.
+        hides_missing_fields: A field that it reads may be missing without an error that shows the row.
         keeps_rows: The operation only filters or groups; its output rows are its input rows.
         nests_rows: It is a join: each output row has its input row in the field `left`.
         pairs_stored_rows: Each output row holds at most two unmodified stored rows, so its size needs no check.
@@ -34,6 +36,7 @@ class Operation:
 
     __slots__ = ("func", "kind", "path")
     expands = False
+    hides_missing_fields = False
     keeps_rows = False
     nests_rows = False
     pairs_stored_rows = False
@@ -62,9 +65,43 @@ class Operation:
         """Returns the row fields that it reads; None for all or unknown."""
         return None
 
+    def paths(self) -> list[FieldPath] | None:
+        """Like `reads`, with the paths into the fields where it reads only a part of them."""
+        fields = self.reads()
+        return None if fields is None or len(fields) > MAX_PATHS else [(name,) for name in fields]
+
+    def drops(self) -> list[str] | None:
+        """Returns the fields that it removes without reading them, if that is all it does."""
+        return None
+
     def growth(self, env: Env) -> float:
         """Returns the maximum size of an output row as a multiple of its input row (see `growth`)."""
         return 1.0 if self.keeps_rows else function_growth(self.func, env)
+
+
+class RowReads(NamedTuple):
+    """What a pipeline reads of its rows. A row that lacks a `required` field may be shown whole in an error."""
+
+    tree: PathTree
+    required: Fields
+
+
+def reads_of(operations: Sequence[Operation], final: Fields | None = None) -> RowReads | None:
+    """Returns None if the operations need whole rows. `final` are the fields that are read of the rows they keep."""
+    paths: list[FieldPath] = []
+    required: set[Any] = set()
+    for operation in operations:
+        found = operation.paths()
+        if found is None or len(paths) + len(found) > MAX_PATHS:
+            return None
+        paths += found
+        if not operation.hides_missing_fields:
+            required.update(path[0] for path in found)
+        if not operation.keeps_rows:
+            return RowReads(path_tree(paths), frozenset(required))
+    if final is None or len(final) > MAX_PATHS:
+        return None
+    return RowReads(path_tree(paths) | dict.fromkeys(final), final | required)
 
 
 def function_growth(func: Any, env: Env) -> float:
@@ -90,6 +127,9 @@ class MapRows(Operation):
 
     def reads(self) -> Fields | None:
         return fields_read(self.func)
+
+    def paths(self) -> list[FieldPath] | None:
+        return paths_read(self.func)
 
 
 class RowOperation(Operation):

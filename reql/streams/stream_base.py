@@ -16,6 +16,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.index_function import Decode, Fields
 from rewinddb.model.json_size import CHECK_JSON_SIZE, MAX_TEXT_BYTES
+from rewinddb.model.lazy_row import MIN_LAZY_BYTES
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
@@ -23,11 +24,13 @@ from rewinddb.reql.runtime.partial_decoding import (
     NO_FIELDS,
     PartialRows,
     decode_all,
+    decode_without,
     decoder,
     is_worth_partial_decoding,
+    path_decoder,
 )
 from rewinddb.reql.runtime.values import Value
-from rewinddb.reql.streams.operations import Operation, Rows
+from rewinddb.reql.streams.operations import Operation, Rows, reads_of
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
 
 FIRST_CHUNK: Final = 16
@@ -178,7 +181,7 @@ class Stream(Value):
         if decode is None:
             decode = decode_all
             if len(texts) >= FIRST_CHUNK or is_worth_partial_decoding(texts):
-                self._decode = self._decoder()
+                self._decode = self._decoder(texts)
                 self._growth = prod(operation.growth(env) for operation in self.operations)
                 if self._decode is decode_all:
                     self._prefilter = self._plan_prefilter()
@@ -192,7 +195,10 @@ class Stream(Value):
             begin = 0
             if self._prefilter is not None and is_worth_partial_decoding(texts):
                 begin, texts = self._apply_prefilter(env, *self._prefilter, texts)
-            rows = decode(texts)
+            if decode is decode_all and texts and len(texts[0]) >= MIN_LAZY_BYTES and (dropped := self._dropped(begin)):
+                rows = decode_without(texts, dropped)
+            else:
+                rows = decode(texts)
             known = PartialRows(rows, texts)
             if decode is decode_all:
                 self._partial = None
@@ -246,9 +252,18 @@ class Stream(Value):
                 return needed
         return None if self.terminal_reads is None else needed | self.terminal_reads
 
-    def _decoder(self) -> Decode:
+    def _decoder(self, texts: list[bytes]) -> Decode:
+        """Chooses the decoder for a stream that begins with these rows."""
         fields = self.fields()
-        return decode_all if fields is None else decoder(fields)
+        if fields is None:
+            return decode_all
+        if texts and len(texts[0]) >= MIN_LAZY_BYTES and (reads := reads_of(self.operations, self.terminal_reads)):
+            return path_decoder(reads.tree, reads.required)
+        return decoder(fields)
+
+    def _dropped(self, at: int) -> list[str] | None:
+        """Returns the fields that the operation at this index removes unread."""
+        return self.operations[at].drops() if at < len(self.operations) else None
 
     def restore_full_row(self, error: ReqlError) -> None:
         """Makes an error about a partially decoded row of the last chunk show the whole row."""
@@ -342,7 +357,7 @@ class Stream(Value):
             self.terminal_reads = reads
             decode = decode_all
             if len(texts) >= FIRST_CHUNK or is_worth_partial_decoding(texts):
-                self._decode = self._decoder()
+                self._decode = self._decoder(texts)
                 if is_worth_partial_decoding(texts):
                     decode = self._decode
         rows = decode(texts)

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
+
+from orjson import Fragment
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
@@ -24,7 +27,9 @@ from rewinddb.model.errors import (
     ReqlResourceLimitError,
     ReqlRuntimeError,
 )
+from rewinddb.model.json_size import MAX_TEXT_BYTES
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, lazy_row
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.atomic import abort_if_atomic
@@ -33,6 +38,7 @@ from rewinddb.reql.context.disk import RowChange
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NeedsYield, TimeLimit
 from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
+from rewinddb.reql.runtime.partial_decoding import tree_read
 from rewinddb.reql.runtime.values import Func, Table, begin_row
 from rewinddb.reql.tables.stored_tables import StoredTable
 
@@ -51,12 +57,16 @@ CHANGES: Final = 1
 ALWAYS_CHANGES: Final = 2
 
 
+class MergingUpdate(partial[Any]):
+    """The `RowUpdate` of `update`. Its last argument is the change: an object, or a `Func` that returns one."""
+
+
 class WriteStats:
     """The result of a write: counters, the first error, changes and warnings."""
 
     __slots__ = (
-        "_has_validation_error", "changes", "counts", "first_error", "limit", "return_changes", "truncated", "warnings",
-        "was_used",
+        "_has_validation_error", "changes", "counts", "first_error", "limit", "needs_datums", "return_changes",
+        "truncated", "warnings", "was_used",
     )  # fmt: skip
 
     def __init__(self, return_changes: int, array_limit: int) -> None:
@@ -64,6 +74,7 @@ class WriteStats:
         self.first_error: str | None = None
         self._has_validation_error = False
         self.return_changes = return_changes
+        self.needs_datums = return_changes != NO_CHANGES  # if not, the rows in a change may be JSON text
         self.changes: list[dict[str, Any]] = []
         self.limit = array_limit
         self.truncated = False
@@ -180,6 +191,37 @@ def is_changed(
     return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new, pace))
 
 
+def update_as_text(update: RowUpdate, primary_key: str, old_text: bytes, pace: MaybeYield) -> tuple[bytes, bool] | None:
+    """Updates a large row, and copies the fields that the update does not set. Returns the text and `is_changed`.
+
+    Returns None if the caller has to apply `update` to the decoded row. It also does for an error, which may show it.
+    """
+    if not isinstance(update, MergingUpdate) or (row := lazy_row(old_text)) is None:
+        return None
+    change, decoded = update.args[-1], {}
+    try:
+        if isinstance(change, Func):
+            if (tree := tree_read(change, row)) is None:
+                return None
+            part = row.read(tree)
+            decoded = {name: part[name] for name, inner in tree.items() if inner is None}
+            change = change.datum(part)
+        if change is None:
+            return old_text, False
+        if change.__class__ is not dict or d.PTYPE_KEY in change or len(change) > MAX_PATHS:
+            return None
+        names = row.members.keys() & {primary_key, *change}
+        old = {name: decoded[name] if name in decoded else row.field(name) for name in names}
+        new = d.merge(old, change, pace)
+        check_primary_key_unchanged(primary_key, old, new, pace)
+        text = row.replaced(names, stored_text(new, pace))
+    except ReqlRuntimeError:
+        return None
+    if len(old_text) + len(text) > MAX_TEXT_BYTES:  # the size limit of a row, or of a returned change, may apply
+        return None
+    return text, is_changed(old, old_text, new, text, pace)
+
+
 def _has_long_array(value: Any, pace: MaybeYield) -> bool:
     if value.__class__ is list and len(value) > MAX_STORED_ARRAY:
         return True
@@ -278,24 +320,36 @@ class RowWriter:
     def _attempt(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> bool:
         """Computes a row, and adds it to the batch. Returns False if it has to be read and computed again."""
         pace = self._env.fibers.maybe_yield
-        old = None if old_text is None else d.loads(old_text)
-        try:
-            new = update(old)
-            if hook is not None:
-                new = self._apply_hook(hook, old, new)
-            if new is not None:
-                check_row(self._primary_key, key, old, new, pace)
-                new_text: bytes | None = stored_text(new, pace)
-            else:
-                new_text = None
-            has_changed = is_changed(old, old_text, new, new_text, pace)
-        except ReqlRuntimeError as error:
-            if self._stats.needs_message:
-                error.format_message(pace)
-            if self._batch is None and not self._reopen(key, old_text):
-                return False
-            self._fail(old, error)
-            return True
+        new_text: bytes | None
+        if (
+            old_text
+            and len(old_text) >= MIN_LAZY_BYTES
+            and hook is None
+            and not self._stats.needs_datums
+            and (updated := update_as_text(update, self._primary_key, old_text, pace))
+        ):
+            new_text, has_changed = updated
+            old: Any = Fragment(old_text)
+            new: Any = Fragment(new_text)
+        else:
+            old = None if old_text is None else d.loads(old_text)
+            try:
+                new = update(old)
+                if hook is not None:
+                    new = self._apply_hook(hook, old, new)
+                if new is not None:
+                    check_row(self._primary_key, key, old, new, pace)
+                    new_text = stored_text(new, pace)
+                else:
+                    new_text = None
+                has_changed = is_changed(old, old_text, new, new_text, pace)
+            except ReqlRuntimeError as error:
+                if self._stats.needs_message:
+                    error.format_message(pace)
+                if self._batch is None and not self._reopen(key, old_text):
+                    return False
+                self._fail(old, error)
+                return True
         if self._batch is None and not self._reopen(key, old_text):
             return False
         try:

@@ -22,6 +22,7 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.lazy_row import MIN_LAZY_BYTES
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import WriteDeclined
 from rewinddb.reql.context.disk import Load
@@ -34,7 +35,7 @@ from rewinddb.reql.context.responses import ATOM, DeferredResponse, Response
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Run
 from rewinddb.reql.syntax.registry import CONSTANT_NOW
-from rewinddb.reql.tables.row_writer import LARGE_ROW_BYTES, is_changed, stored_text
+from rewinddb.reql.tables.row_writer import LARGE_ROW_BYTES, is_changed, stored_text, update_as_text
 from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
 
 MAX_DISK_WAITS: Final = 2  # for the old row, and for unique indexes
@@ -168,9 +169,13 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             old_text = env.data.get_pending(table_id, key)
             if old_text is None or len(old_text) > LARGE_ROW_BYTES:
                 return None
-            old = d.loads(old_text)
-            new = rule(old)
-            if new is not None:
+            if len(old_text) >= MIN_LAZY_BYTES and (
+                updated := update_as_text(rule, source.primary_key, old_text, env.fibers.maybe_yield)
+            ):
+                text, has_changed = updated
+                if not has_changed:
+                    return None
+            elif (new := rule(old := d.loads(old_text))) is not None:
                 if not _preserves_primary_key(source.primary_key, old, new):
                     return None
                 text = stored_text(new, env.fibers.maybe_yield)
@@ -187,7 +192,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             return None
         source.traffic.read += 1
         env.rows_read += 1
-        return _DELETED if new is None else _REPLACED
+        return _DELETED if text is None else _REPLACED
 
     # Other expressions may need to yield, which requires a fiber.
     if has_constant_name(table_node) and all(change.term in (Term.DATUM, Term.FUNC) for change in node.arguments[1:]):

@@ -25,6 +25,7 @@ from rewinddb.model.pacing import STEP_ITEMS, stepwise
 from rewinddb.reql.compilation.call_runners import has_spread
 from rewinddb.reql.compilation.compiler import Compiler, make_func
 from rewinddb.reql.context.env import NO_ENV, Env
+from rewinddb.reql.runtime.partial_decoding import tree_read
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
@@ -248,6 +249,7 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     spreads_target = target.term == Term.ARGS
     plan = [(node.run, node.term == Term.ARGS, node) for node in nodes[1:]]
     runs_target_last = compiler.is_atomic and not spreads_target
+    has_one_argument = len(plan) == 1 and not spreads_target and not runs_target_last
 
     def run(env: Env) -> Any:
         values: list[Any] = []
@@ -262,6 +264,9 @@ def funcall(compiler: Compiler, raw: list[Any], path: Path) -> Node:
                 values += convert_value(as_array, env, value, node, path)
             elif value.__class__ in DATUM_TYPES:
                 values.append(value)
+            elif has_one_argument and value.__class__ is SingleSelection and (row := value.large_row()) is not None:
+                tree = tree_read(function, row)
+                values.append(value.datum() if tree is None else row.read(tree))
             elif position == 0 and (grouped := grouped_value(env, value)) is not None:
                 values.append(grouped)
             else:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
+from rewinddb.model.lazy_row import MAX_PATHS
 from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
@@ -24,7 +25,16 @@ from rewinddb.reql.runtime.code_generator import (
     emitter,
     is_literal,
 )
-from rewinddb.reql.runtime.values import as_array, as_bool, as_datum, as_integer, as_number, as_string, yielding_rows
+from rewinddb.reql.runtime.values import (
+    SingleSelection,
+    as_array,
+    as_bool,
+    as_datum,
+    as_integer,
+    as_number,
+    as_string,
+    yielding_rows,
+)
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node
 from rewinddb.reql.syntax.registry import TERMS, unevaluated
@@ -121,6 +131,27 @@ def _objects(items: list[Any]) -> list[Any]:
 RUNTIME_GLOBALS.update(INDEX_LIMIT=_INDEX_LIMIT, field_of=_field_of, field_or_null=_field_or_null, part_of=_part_of)
 
 
+def _fields_of_row(env: Env, value: Any, names: dict[str, None]) -> Any:
+    """Converts the value of `get` to a datum that has at least these fields of the row."""
+    if value.__class__ is not SingleSelection:
+        return as_datum(env, value)
+    row = value.large_row()
+    return value.datum() if row is None else row.read(names)
+
+
+RUNTIME_GLOBALS["fields_of_row"] = _fields_of_row
+
+
+def _object_with(generator: CodeGenerator, node: Node, names: list[Any]) -> Expression:
+    """Emits a term of which only the fields `names` are read. A missing one is reported by the closures."""
+    is_named = len(names) <= MAX_PATHS and {str}.issuperset(map(type, names))
+    if node.term != Term.GET or not is_named or generator.is_loop_invariant(node):
+        return generator.write(node)
+    generator.store_variables()
+    row = f"{generator.bind(node.run)}(env)"
+    return generator.assign(Expression(f"fields_of_row(env, {row}, {generator.bind(dict.fromkeys(names))})"))
+
+
 @emitter(Term.BRACKET, Term.GET_FIELD)
 def _field(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2 or node.optargs:
@@ -128,7 +159,7 @@ def _field(generator: CodeGenerator, node: Node) -> Expression:
     value, key = node.arguments[0], node.arguments[1].constant
     if key.__class__ is int and node.term == Term.BRACKET:
         return Expression(f"{generator.guard(generator.write(value), 'array').code}[{key}]")
-    found = generator.write(value)
+    found = _object_with(generator, value, [key])
     if key.__class__ is not str:
         if node.term != Term.BRACKET:
             raise CannotGenerate
@@ -218,7 +249,10 @@ RUNTIME_GLOBALS["on_objects"] = _on_objects
 @emitter(Term.HAS_FIELDS, Term.PLUCK, Term.WITHOUT)
 def _field_selector(generator: CodeGenerator, node: Node) -> Expression:
     """Emits a field selector term, whose field names are parsed once per chunk."""
-    value = generator.assign(generator.write(node.arguments[0]))
+    source, names = node.arguments[0], [argument.constant for argument in node.arguments[1:]]
+    value = generator.assign(
+        generator.write(source) if node.term == Term.WITHOUT else _object_with(generator, source, names)
+    )
     function = prepared(generator, node)
     if value.kind == "object":
         return Expression(f"{function}({value.code})", "bool" if node.term == Term.HAS_FIELDS else "object")

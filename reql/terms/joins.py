@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from itertools import chain
-from typing import Any, Final
+from collections.abc import Callable, Iterator, Set
+from itertools import chain, islice, starmap, takewhile
+from typing import Any, Final, cast
 
 from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
+from rewinddb.model.lazy_row import Members, decode_members, merged_text, split_rows
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.estimates import row_count
@@ -26,7 +27,9 @@ from rewinddb.reql.runtime.values import (
     as_table,
     yielding_rows,
 )
+from rewinddb.reql.streams.operations import RowReads, reads_of
 from rewinddb.reql.streams.row_sources import (
+    MAX_CHUNK,
     IteratorStream,
     Operation,
     RowOperation,
@@ -48,7 +51,6 @@ from rewinddb.reql.syntax.traits import FORBIDS_WRITES, MAY_BE_SLOW, PROPAGATES_
 from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.fields import ABSENT, FieldFunc, each_or, fields_of, func_or_field
 from rewinddb.reql.terms.sequences import ConcatMap
-from rewinddb.reql.terms.text_merge import JoinMerger, field_values, split_fields
 
 # ---- inner_join and outer_join ---------------------------------------------------------------------------------
 
@@ -289,7 +291,18 @@ class EqJoin(Stream):
         zip: The operation that merges the pairs, if it is the first operation.
     """
 
-    __slots__ = ("_func", "_index", "_left_fields", "_merger", "_table", "_waiting", "inner", "is_plain", "zip")
+    __slots__ = (
+        "_func",
+        "_index",
+        "_is_planned",
+        "_left_fields",
+        "_reads",
+        "_table",
+        "_waiting",
+        "inner",
+        "is_plain",
+        "zip",
+    )
 
     def __init__(self, inner: Stream, func: Func, table: Any, index: str, path: Path) -> None:
         super().__init__(inner.is_array, inner.is_infinite, path)
@@ -301,7 +314,8 @@ class EqJoin(Stream):
         self._table = table
         self._index = index
         self._left_fields: Decode | None = None
-        self._merger = JoinMerger(table.source.primary_key)
+        self._is_planned = False
+        self._reads: RowReads | None = None  # of the steps after `zip`, if only that is decoded
         self._waiting: list[Any] = []
 
     @property
@@ -317,12 +331,60 @@ class EqJoin(Stream):
         self.inner.set_chunk_size(chunk_size)
 
     def source_chunk(self, env: Env) -> Rows | None:
+        if self.zip is not None and not self._is_planned:
+            self._is_planned, self._reads = True, self._plan_reads()
+        if self._reads is not None:
+            return self._partial_pairs(env, self._reads)
         rows = self._next_left_rows(self.inner.chunk, env)
         if rows is None:
             return None
         names, matches = self._matches(env, each_or(self._func, rows, ABSENT))
         found = {name: list(map(loads, texts)) for name, texts in matches.items()}
         return [{"left": row, "right": right} for row, name in zip(rows, names, strict=True) for right in found[name]]
+
+    def _plan_reads(self) -> RowReads | None:
+        """Returns what the steps after `zip` read, if a side has had large rows."""
+        sources = (self._table.source, getattr(self.inner, "source", None))
+        if not any(isinstance(one, StoredTable) and one.traffic.chunk_rows < MAX_CHUNK for one in sources):
+            return None
+        return reads_of(self.operations[1:]) if self.operations[0] is self.zip and self.inner.keeps_texts() else None
+
+    def _partial_pairs(self, env: Env, reads: RowReads) -> Rows | None:
+        """Returns pairs with the fields that are read after `zip`, and those of both rows, whose merge may fail."""
+        lefts = self._next_left_rows(self.inner.texts, env)
+        if lefts is None:
+            return None
+        names, matches = self._matches(env, self._keys_in(lefts))
+        pairs = self._split_pairs(split_rows(lefts), names, matches)
+        if pairs is None:
+            return _decoded_pairs(lefts, names, matches)
+        decoded: dict[tuple[int, frozenset[str]], Any] = {}  # a row may be in many pairs
+
+        def part(row: Members, needed: Set[str]) -> Any:
+            key = id(row), frozenset(row.keys() & needed)
+            if key not in decoded:
+                decoded[key] = decode_members(row, key[1])
+            return decoded[key]
+
+        out = []
+        for left, right in yielding_rows(env, pairs):
+            present = left.keys() | right.keys()
+            needed = reads.tree.keys() | (left.keys() & right.keys()) if reads.required <= present else present
+            out.append({"left": part(left, needed), "right": part(right, needed)})
+        return out
+
+    def _split_pairs(
+        self, lefts: list[Members] | None, names: list[Any], matches: dict[Any, list[bytes]]
+    ) -> list[tuple[Members, Members]] | None:
+        """Returns the members of both rows of each pair, or None unless all rows are plain objects."""
+        if lefts is None or not self.is_plain:
+            return None
+        split = split_rows(list(chain.from_iterable(matches.values())))
+        if split is None:
+            return None
+        rest = iter(split)
+        rights = {name: list(islice(rest, len(texts))) for name, texts in matches.items()}
+        return [(left, right) for left, name in zip(lefts, names, strict=True) for right in rights[name]]
 
     def texts(self, env: Env) -> list[bytes] | None:
         operations = self.operations
@@ -342,19 +404,19 @@ class EqJoin(Stream):
 
     def _zipped_texts(self, env: Env, lefts: list[bytes]) -> list[bytes]:
         func = self._func
-        rows = split_fields(lefts)
+        rows = split_rows(lefts)
         field: Any = func.key if isinstance(func, FieldFunc) and func.key.__class__ is str else None
-        keys = self._keys_in(lefts) if rows is None or field is None else field_values(rows, field, ABSENT)
+        if rows is None or field is None:
+            keys = self._keys_in(lefts)
+        else:
+            keys = [loads(memoryview(row[field])) if field in row else ABSENT for row in rows]
         names, matches = self._matches(env, keys)
-        merged = self._merger.texts(rows, names, matches) if self.is_plain and rows is not None else None
-        if merged is None:
-            pairs = [
-                {"left": loads(left), "right": loads(right)}
-                for left, name in zip(lefts, names, strict=True)
-                for right in matches[name]
-            ]
-            merged = [dumps(row) for row in self._operate(env, pairs, 0)]
-        return merged
+        pairs = self._split_pairs(rows, names, matches)
+        if pairs is not None:
+            merged = list(takewhile(bool, starmap(merged_text, pairs)))
+            if len(merged) == len(pairs):
+                return cast("list[bytes]", merged)
+        return [dumps(row) for row in self._operate(env, _decoded_pairs(lefts, names, matches), 0)]
 
     def _next_left_rows(self, more: Callable[[Any], Any], env: Env) -> Any:
         """The next few rows of the left side."""
@@ -409,6 +471,14 @@ class EqJoin(Stream):
 
     def close(self) -> None:
         self.inner.close()
+
+
+def _decoded_pairs(lefts: list[bytes], names: list[Any], matches: dict[Any, list[bytes]]) -> Rows:
+    return [
+        {"left": loads(left), "right": loads(right)}
+        for left, name in zip(lefts, names, strict=True)
+        for right in matches[name]
+    ]
 
 
 def _all_texts(env: Env, stream: Stream) -> list[bytes]:

@@ -5,6 +5,7 @@ Each term is written once, as a function of one object. This module extends it t
 `ObjectTermPlan.run` unwraps `r.args` and grouped data. `apply` then chooses a path by the type of the input:
 
     an object                     prepare(env)(object)
+    a large row from `get`        the same on a part of it (`_apply_to_large_row`)
     a sequence, in chunks         ForEachObject.apply
         SKIP_MAP                      _skip_map
         FILTER                        Presence.keep_plain if it can decide the chunk, else _holds
@@ -33,9 +34,12 @@ from rewinddb.model.errors import (
     ReqlQueryLogicError,
 )
 from rewinddb.model.index_function import Fields
+from rewinddb.model.json_size import MAX_TEXT_BYTES
+from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, path_tree
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.runtime.partial_decoding import tree_read
 from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
@@ -131,7 +135,11 @@ def obj_or_seq(
 
 
 class ObjectTermPlan:
-    """One compiled term of this kind: its arguments and how to apply it."""
+    """One compiled term of this kind: its arguments and how to apply it.
+
+    Attributes:
+        is_result: It is the root of a query, so its value is only sent to the client, and may stay JSON text.
+    """
 
     __slots__ = (
         "_kinds",
@@ -141,6 +149,7 @@ class ObjectTermPlan:
         "determinism",
         "has_stable_arguments",
         "id",
+        "is_result",
         "no_recurse",
         "nodes",
         "path",
@@ -164,6 +173,7 @@ class ObjectTermPlan:
     ) -> None:
         arguments, raw_optargs = compiler.split(raw, path)
         self.id = id
+        self.is_result = False
         self._spec = spec = TERMS[id]
         self.path = path
         self.poly = poly
@@ -225,6 +235,8 @@ class ObjectTermPlan:
         """Applies the term to its first argument. `node` produced it; None for `r.args` or a group."""
         obj = value
         if value.__class__ not in DATUM_TYPES and value.__class__ is SingleSelection:
+            if (row := value.large_row()) is not None and node is not None:
+                return self._apply_to_large_row(env, value, row, node, leading)
             obj = convert_at_path(as_datum, env, value, self.path)
         if obj.__class__ is dict:
             if d.PTYPE_KEY in obj:
@@ -238,6 +250,55 @@ class ObjectTermPlan:
             return self._apply_to_sequence(env, obj, leading)
         self._check_value(env, value, node)
         raise AssertionError("a non-object passed the type check")
+
+    def _apply_to_large_row(
+        self, env: Env, value: SingleSelection, row: LazyRow, node: Node, leading: tuple[Any, ...]
+    ) -> Any:
+        """Decodes only the fields that the term reads or changes. A result has the others as they are stored."""
+        if (paths := self.named_paths(leading)) is not None:
+            tree = path_tree(paths)
+            if self.poly != SKIP_MAP or tree.keys() <= row.members.keys():  # else the error shows the row
+                return self.apply(env, row.read(tree), node, leading)
+        elif (dropped := self.dropped_names(env, leading)) is not None:
+            return self._from_text(value, row.replaced(dropped))
+        elif self.is_result and self.id is Term.MERGE and (touched := self._touched_by_merge(env, row)) is not None:
+            merged = self.apply(env, row.read(dict.fromkeys(touched)), node, leading)
+            return self._from_text(value, row.replaced(touched, d.dumps(merged, env.pace)))
+        return self.apply(env, value.datum(), node, leading)
+
+    def _from_text(self, source: SingleSelection, text: bytes) -> Any:
+        """Returns a changed row as the term's value. The evaluator sends the text of a selection as it is."""
+        is_sent = self.is_result and len(text) <= MAX_TEXT_BYTES
+        return SingleSelection(source.table, source.key, text) if is_sent else d.loads(text)
+
+    def named_paths(self, leading: tuple[Any, ...]) -> list[FieldPath] | None:
+        """Returns the paths that the term selects, if it reads nothing else and they are few constants."""
+        if not has_trait(self.id, NAMES_FIELDS) or len(leading) + len(self.nodes) > MAX_PATHS:
+            return None
+        paths: list[FieldPath] = []
+        return paths if _gather_paths([*leading, *(node.constant for node in self.nodes[1:])], (), paths) else None
+
+    def dropped_names(self, env: Env, leading: tuple[Any, ...]) -> list[str] | None:
+        """Returns the arguments of `without`, if they are a few constant field names."""
+        if self.id is not Term.WITHOUT or len(leading) + len(self.nodes) > min(MAX_PATHS, env.array_limit):
+            return None
+        names = [*leading, *(node.constant for node in self.nodes[1:])]
+        return names if {str}.issuperset(map(type, names)) else None
+
+    def _touched_by_merge(self, env: Env, row: LazyRow) -> set[str] | None:
+        """Returns the fields of a row that `merge` reads or sets, or None for all or unknown."""
+        if max(len(row.members), len(self.nodes)) > MAX_PATHS:
+            return None
+        step = term_step(self.id, self.nodes[1:], env.params)
+        if step is None:
+            return None
+        touched = {name for name in row.members if not step.keeps(name)}
+        for layer in self.nodes[1:]:
+            if layer.term == Term.FUNC:
+                if (tree := tree_read(layer.run(env), row)) is None:
+                    return None
+                touched.update(tree)
+        return touched if len(touched) < len(row.members) else None
 
     def _check_value(self, env: Env, value: Any, node: Node | None) -> None:
         if node is None:
@@ -332,10 +393,26 @@ def _gather_names(spec: Any, names: set[str]) -> bool:
     return spec.__class__ is list and all(_gather_names(part, names) for part in spec)
 
 
+def _gather_paths(spec: Any, prefix: FieldPath, paths: list[FieldPath]) -> bool:
+    """Adds the paths that a spec selects within `prefix`. Returns False if it is invalid, not a constant, or long."""
+    if len(paths) >= MAX_PATHS:
+        return False
+    if spec.__class__ is str:
+        paths.append((*prefix, spec))
+    elif prefix and (spec is True or spec in ([], {})):
+        paths.append(prefix)
+    elif spec.__class__ is dict and d.PTYPE_KEY not in spec:
+        return all(_gather_paths(inner, (*prefix, name), paths) for name, inner in spec.items())
+    else:
+        return spec.__class__ is list and all(_gather_paths(part, prefix, paths) for part in spec)
+    return True
+
+
 class ForEachObject(Operation):
     """Applies the term to every row of a stream. `func` is its single-row form, which `changes` inspects."""
 
     __slots__ = ("__weakref__", "_body", "_env", "_for_object", "_leading", "_plan", "presence")
+    hides_missing_fields = True
 
     def __init__(self, plan: ObjectTermPlan, env: Env, leading: tuple[Any, ...]) -> None:
         one = partial(ForEachObject._one, weakref.proxy(self))  # a bound method would keep `env` alive in a cycle
@@ -367,6 +444,12 @@ class ForEachObject(Operation):
         ):
             return frozenset(names)
         return None
+
+    def paths(self) -> list[FieldPath] | None:
+        return self._plan.named_paths(self._leading)
+
+    def drops(self) -> list[str] | None:
+        return self._plan.dropped_names(self._env, self._leading)
 
     def step(self, env: Env) -> RowStep | None:
         plan = self._plan

@@ -117,6 +117,8 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         key = run_key(env)
         if key.__class__ is str:
             if value.__class__ is SingleSelection:
+                if (row := value.large_row()) is not None and key in row.members:
+                    return row.field(key)
                 value = convert_at_path(as_datum, env, value, path)
             if value.__class__ is dict and key in value and d.PTYPE_KEY not in value:
                 return value[key]

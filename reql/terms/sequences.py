@@ -9,11 +9,12 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlCompileError, ReqlError
 from rewinddb.model.index_function import Fields
+from rewinddb.model.lazy_row import FieldPath
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.partial_decoding import fields_read, paths_read
 from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
 from rewinddb.reql.runtime.values import (
     ConstantFunc,
@@ -150,6 +151,9 @@ class ConcatMap(Operation):
     def reads(self) -> Fields | None:
         return fields_read(self.func)
 
+    def paths(self) -> list[FieldPath] | None:
+        return paths_read(self.func)
+
     def _values(self, rows: Rows) -> Iterator[Any]:
         """Yields the function's value for each row, a few rows at a time, since each value may be large."""
         func = self.func
@@ -233,6 +237,9 @@ class Filter(Operation):
         if self.default is None or self.predicate.keeps_missing:
             return self.predicate.reads()
         return None  # an error from the default prints the whole row
+
+    def paths(self) -> list[FieldPath] | None:
+        return super().paths() if self.func.matches_object or self.reads() is None else paths_read(self.func)
 
 
 @special(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any, Final, NoReturn
 
 from rewinddb.model import datum as d
@@ -45,7 +44,15 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_at_path, convert_value, producer_path
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term
 from rewinddb.reql.syntax.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
-from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, CHANGES, NO_CHANGES, RowWriter, WriteStats, check_new_row
+from rewinddb.reql.tables.row_writer import (
+    ALWAYS_CHANGES,
+    CHANGES,
+    NO_CHANGES,
+    MergingUpdate,
+    RowWriter,
+    WriteStats,
+    check_new_row,
+)
 from rewinddb.reql.tables.single_row_write import change_runner, insert_runner
 from rewinddb.reql.tables.write_isolation import WriteIsolation, cannot_see_own_writes
 from rewinddb.reql.terms.control import spread_args
@@ -387,7 +394,7 @@ def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
     if node.term == Term.DATUM:
         value = node.run(env)
         if value.__class__ is dict:  # the common case needs no function wrapper
-            return partial(_updated, env, value) if id is Term.UPDATE else lambda old: value
+            return MergingUpdate(_updated, env, value) if id is Term.UPDATE else lambda old: value
     return make_rule(_change_function(env, node, is_lazy=id is Term.UPDATE))
 
 
@@ -401,7 +408,8 @@ def _updated(env: Env, change: Any, old: Any) -> Any:
 def _change_function(env: Env, node: Node, is_lazy: bool) -> Func:
     """Converts the argument of update or replace to a function. An update's expression is evaluated per row."""
     if is_lazy and node.term not in (Term.FUNC, Term.DATUM):
-        return NativeFunc(env, lambda old: _evaluated(env, node, old), 1, determinism=node.determinism)
+        arity = 0 if node.term == Term.MAKE_OBJ else 1  # an object reads no field, but another term may give a function
+        return NativeFunc(env, lambda old: _evaluated(env, node, old), arity, determinism=node.determinism)
     return convert_at_path(as_func_or_constant, env, node.run(env), node.path)  # type: ignore[no-any-return]
 
 
@@ -430,6 +438,7 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     if target.__class__ is SingleSelection:
         if optargs:
             _check_hook_use(env, target.table, optargs)
+            stats.needs_datums &= not env.may_defer_response  # then the result is only sent to the client
         writer = writer_for(env, target.table, durability, stats, use_hook)
         writer.require_permission()
         primary_key = target.table.source.primary_key
@@ -505,16 +514,17 @@ def _replace_rule(function: Func) -> Any:
 
 
 def _update_rule(function: Func) -> Any:
-    def update(old: Any) -> Any:
-        if old is None:
-            return None
-        change = function.datum(old)
-        if change is None:
-            return old
-        d.check_mergeable(change)
-        return d.merge(old, change, function.env.fibers.maybe_yield)
+    return MergingUpdate(_updated_by, function)
 
-    return update
+
+def _updated_by(function: Func, old: Any) -> Any:
+    if old is None:
+        return None
+    change = function.datum(old)
+    if change is None:
+        return old
+    d.check_mergeable(change)
+    return d.merge(old, change, function.env.fibers.maybe_yield)
 
 
 def _delete_rule(function: None) -> Any:

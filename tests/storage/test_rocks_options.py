@@ -18,12 +18,15 @@ from tests.platforms import needs_linux
 from tests.storage.table_files import values_in
 
 
-@given(st.integers(8 << 20, 64 << 30), st.integers(64 << 10, 64 << 20), st.integers(2, 8))
-def test_caches_add_up_to_budget(cache_bytes: int, memtable_bytes: int, memtables: int) -> None:
-    settings = RocksSettings(cache_bytes=cache_bytes, memtable_bytes=memtable_bytes, memtables=memtables)
+@given(st.integers(8 << 20, 64 << 30), st.integers(64 << 10, 64 << 20), st.integers(2, 8), st.booleans())
+def test_caches_add_up_to_budget(cache_bytes: int, memtable_bytes: int, memtables: int, is_main: bool) -> None:
+    settings = RocksSettings(
+        cache_bytes=cache_bytes, memtable_bytes=memtable_bytes, memtables=memtables, is_main=is_main
+    )
     buffer_bytes = settings.buffer_bytes
     slots_bytes = buffer_bytes // BUFFER_SLOTS_SHARE
-    assert settings.block_cache_bytes + settings.recent_bytes + buffer_bytes + slots_bytes == cache_bytes
+    rows_bytes = settings.recent_bytes + settings.lazy_rows_bytes
+    assert settings.block_cache_bytes + rows_bytes + buffer_bytes + slots_bytes == cache_bytes
     assert settings.block_cache_bytes >= cache_bytes // 3
     assert 0 < settings.recent_bytes <= MAX_RECENT_BYTES
     assert buffer_bytes.bit_count() == 1

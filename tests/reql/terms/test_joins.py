@@ -202,3 +202,22 @@ class TestUnion:
     def test_applies_to_each_group(self, run):
         rows = r.expr([{"a": 1}, {"a": 2}]).group("a").union([0]).count()
         assert run(rows)["data"] == [[1, 2], [2, 2]]
+
+
+def test_zip_of_irregular_rows_matches_merging_the_values(world):
+    long = "x" * 300
+    few = [
+        {"id": at, "name": f"n{at}", "both": {"right": at} if at % 5 == 4 else at, **({"odd": at} if at % 3 else {})}
+        for at in range(40)
+    ]
+    many = [
+        {"id": at, "ref": at * 7 % 43, "text": long, "both": {"left": at} if at % 4 else at, f"f{at % 2}": [at]}
+        for at in range(400)
+    ]
+    world.make_table("left", many)
+    world.make_table("right", few)
+    for left, right, by in (("left", "right", "ref"), ("right", "left", "id")):
+        rows = r.table(left).order_by(index="id")
+        texts = rows.eq_join(by, r.table(right)).zip()
+        data = rows.map(lambda row: row).eq_join(by, r.table(right)).zip()
+        assert world.start(texts).items == world.start(data).items
