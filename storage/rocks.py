@@ -570,6 +570,10 @@ class RocksEngine(RocksReader):
             except Exception as error:
                 log.info("a flush or compaction has failed: %s", convert_error(error).message)
 
+    @property
+    def file_bytes(self) -> int:
+        return self._db.property_int_value(PROPERTIES["file_bytes"]) or 0
+
     def sizes(self) -> dict[str, int]:
         return {name: self._db.property_int_value(rocks_name) or 0 for name, rocks_name in PROPERTIES.items()}
 

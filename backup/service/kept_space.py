@@ -49,6 +49,8 @@ class KeptSpace:
     def tick(self, name: str, now_ms: int) -> None:
         """Enters the kept tables in the disk's usage, and updates `releases`. `name` is that of this member."""
         catalog = self._machine.catalog
+        if not catalog.kept and not self._disk.usage.kept_tables:
+            return
         tables = sorted(catalog.kept.values(), key=lambda kept: (kept.log_index, kept.table.table_id))
         self._disk.has_released |= any(table_id not in catalog.stored_tables for table_id, _ in self._sizes)
         self._measure(tables)

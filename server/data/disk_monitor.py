@@ -172,7 +172,7 @@ class DiskSpaceMonitor:
         self._engine.governor.on_growth = self.measure_soon
         self._engine.governor.fit_compactions()
         usage = self._disk.usage
-        usage.storage_bytes, usage.log_bytes = self._engine.sizes()["file_bytes"], self._log_bytes()
+        usage.storage_bytes, usage.log_bytes = self._engine.file_bytes, self._log_bytes()
         self._measure()
         self._tight_ticks = self._tight_ticks + 1 if self.is_tight else 0
         self._check_engine()

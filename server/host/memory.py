@@ -157,8 +157,8 @@ def _cgroup_limit(directory: Path, is_v1: bool) -> int | None:
     """None without a limit, which version 2 shows as "max", and version 1 as a huge number."""
     limits = []
     for name in (V1[0],) if is_v1 else (V2[0], V2_THROTTLE):
-        with suppress(OSError):
-            text = (directory / name).read_text().strip()
+        with suppress(OSError), open(f"{directory}/{name}", "rb", buffering=0) as file:  # noqa: PTH123 (every second)
+            text = file.read(64).strip()
             limits += [int(text)] if text.isdigit() and int(text) < NO_LIMIT_BYTES else []
     return min(limits, default=None)
 

@@ -38,7 +38,7 @@ from rewinddb.model.errors import Overloaded
 from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.destructive_queries import protected_entries
-from rewinddb.server.data.disk_space import Disk
+from rewinddb.server.data.disk_space import Disk, Space
 from rewinddb.server.data.protected_history import PROTECTION_MS
 from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
@@ -223,7 +223,7 @@ class CheckpointManager:
     @property
     def share_bytes(self) -> int:
         """The history's share of the disk."""
-        return self._disk.for_history().disk_bytes * self._limits.disk_percent // 100
+        return self._share_of(self._disk.for_history())
 
     @property
     def can_free_space(self) -> bool:
@@ -364,7 +364,7 @@ class CheckpointManager:
         if (is_low and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
             return
         # This does not wait for a new checkpoint, whose flush may itself be waiting for space.
-        if self._is_over_limit() or (self._protected_bytes and not self._accidents() >= self._protected_entries):
+        if self._is_over_limit(space) or (self._protected_bytes and not self._accidents() >= self._protected_entries):
             self._start_pruning()
         elif self._taking.is_running:
             return
@@ -383,9 +383,13 @@ class CheckpointManager:
         usage = self._disk.usage
         usage.history_bytes, usage.held_history_bytes = self.size_bytes, min(self._protected_bytes, self.size_bytes)
 
-    def _is_over_limit(self) -> bool:
+    def _is_over_limit(self, space: Space) -> bool:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
-        return self._has_files() and (self._lacks_room() or self.size_bytes > self.share_bytes + self._protected_bytes)
+        size, max_bytes = self.size_bytes, self._share_of(space) + self._protected_bytes
+        return self._has_files() and size > min(max_bytes, space.history_bytes(size))
+
+    def _share_of(self, space: Space) -> int:
+        return space.disk_bytes * self._limits.disk_percent // 100
 
     def _lacks_room(self) -> bool:
         return self.size_bytes > self._disk.for_history().history_bytes(self.size_bytes)
@@ -412,7 +416,7 @@ class CheckpointManager:
         return True
 
     def _is_due(self, now_s: float) -> bool:
-        if not self._limits.disk_percent or not self._taking.is_due or self._lacks_room():
+        if not self._limits.disk_percent or not self._taking.is_due:
             return False
         if self.is_frozen or (self.is_branch and self.available):
             return False
@@ -423,7 +427,7 @@ class CheckpointManager:
             return False
         positions = self._positions(self.available[-1].log_index if self.available else applied)
         newest = positions.place(self.available[-1]) if self.available else None
-        return is_due(newest, positions.of(applied), now_s - self._taken_s)
+        return is_due(newest, positions.of(applied), now_s - self._taken_s) and not self._lacks_room()
 
     async def _take(self) -> None:
         """Takes a checkpoint, unless the storage engine is behind."""

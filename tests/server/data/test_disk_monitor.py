@@ -44,8 +44,8 @@ class World:
         self.set_shortage("")
         self.is_gone, self.fatal = False, []
         governor = SimpleNamespace(memtable_bytes=0, fit_compactions=lambda: None, starts_compactions=False)
-        self.engine = SimpleNamespace(governor=governor)
-        self.engine.sizes = lambda: {"running_compactions": 1, "file_bytes": 0}
+        self.engine = SimpleNamespace(governor=governor, file_bytes=0)
+        self.engine.sizes = lambda: {"running_compactions": 1}
         self.clock = Clock()
         machine = SimpleNamespace(flush=None, applied_index=7, apply=self.apply, engine=self.engine)
         folder = SimpleNamespace(path=".", check=self.check)
