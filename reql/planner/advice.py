@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import takewhile
 from math import ceil, inf
 from operator import itemgetter
@@ -29,7 +30,7 @@ from rewinddb.reql.planner.index_state import estimation_data
 from rewinddb.reql.planner.key_sets import KeySets, restrict
 from rewinddb.reql.planner.plan import Order, Plan, RowFilter, ScannedTable
 from rewinddb.reql.planner.reads import ALL_KEYS, BUDGET_GROWTH
-from rewinddb.reql.planner.row_tests import KeyTest, passing_or_failing, subject_keys
+from rewinddb.reql.planner.row_tests import KeyTest, decoded_for, passing_or_failing, subject_keys
 from rewinddb.reql.planner.rules import filter_plans
 from rewinddb.reql.planner.sort_rules import order_plans
 from rewinddb.reql.planner.table_indexes import TableIndexes, fields_subject, index_on_fields
@@ -66,14 +67,16 @@ def suggest_for_scan(
 
     The arguments are those of a `ScanRequest`.
     """
-    advisor = _Advisor(env, source, filters)
+    advisor = _Advisor(env, source, filters, decode_all if order is not None else partial(decoded_for, filters))
     paths = advisor.for_page(order) if order is not None else advisor.for_filters(wanted)
     return IndexSuggestion.of(source.db_name, source.table.name, paths) if paths else None
 
 
 class _Advisor:
-    def __init__(self, env: Env, source: ScannedTable, filters: Sequence[RowFilter]) -> None:
-        self._env, self._source, self._filters = env, source, filters
+    def __init__(
+        self, env: Env, source: ScannedTable, filters: Sequence[RowFilter], decode: Callable[[list[bytes]], Rows]
+    ) -> None:
+        self._env, self._source, self._filters, self._decode = env, source, filters, decode
         self._restricted: KeySets = {}
         for one in filters:
             restrict(self._restricted, one.key_sets())
@@ -86,7 +89,7 @@ class _Advisor:
     @property
     def _sample(self) -> Rows:
         if self._rows is None:
-            self._rows = decode_all(_sample(self._env, self._source))
+            self._rows = self._decode(_sample(self._env, self._source))
         return self._rows
 
     @property

@@ -58,7 +58,7 @@ ALWAYS_CHANGES: Final = 2
 
 
 class MergingUpdate(partial[Any]):
-    """The `RowUpdate` of `update`. Its last argument is the change: an object, or a `Func` that returns one."""
+    """A `RowUpdate` that merges its last argument into the row: an object, or a `Func` that returns one."""
 
 
 class WriteStats:
@@ -211,6 +211,8 @@ def update_as_text(update: RowUpdate, primary_key: str, old_text: bytes, pace: M
         if change.__class__ is not dict or d.PTYPE_KEY in change or len(change) > MAX_PATHS:
             return None
         names = row.members.keys() & {primary_key, *change}
+        if change is update.args[-1] and 2 * sum(len(row.members[name]) for name in names) > len(old_text):
+            return None  # a constant that sets most of the row, as when a client saves all of it
         old = {name: decoded[name] if name in decoded else row.field(name) for name in names}
         new = d.merge(old, change, pace)
         check_primary_key_unchanged(primary_key, old, new, pace)

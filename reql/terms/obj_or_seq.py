@@ -35,7 +35,7 @@ from rewinddb.model.errors import (
 )
 from rewinddb.model.index_function import Fields
 from rewinddb.model.json_size import MAX_TEXT_BYTES
-from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, path_tree
+from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, Step, path_tree
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -139,6 +139,7 @@ class ObjectTermPlan:
 
     Attributes:
         is_result: It is the root of a query, so its value is only sent to the client, and may stay JSON text.
+        later_steps: For the brackets of `get(k)["a"]["b"][0]`, one shared list of the steps after the first.
     """
 
     __slots__ = (
@@ -150,6 +151,7 @@ class ObjectTermPlan:
         "has_stable_arguments",
         "id",
         "is_result",
+        "later_steps",
         "no_recurse",
         "nodes",
         "path",
@@ -174,6 +176,7 @@ class ObjectTermPlan:
         arguments, raw_optargs = compiler.split(raw, path)
         self.id = id
         self.is_result = False
+        self.later_steps: list[Step] | None = None
         self._spec = spec = TERMS[id]
         self.path = path
         self.poly = poly

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any, Final, NoReturn
 
 from rewinddb.model import datum as d
@@ -256,7 +257,8 @@ class _Insertion:
             if self._stats.return_changes:
                 self._stats.add_change({"old_val": None, "new_val": None, "error": error.message})
             return
-        self._writer.write(key, lambda old: self._resolve(old, row), row, is_key_generated)
+        rule = MergingUpdate(self._resolve, row) if self._conflict == "update" else partial(self._resolve, row)
+        self._writer.write(key, rule, row, is_key_generated)
         if self._writer.is_full:
             self._writer.flush()
 
@@ -272,7 +274,7 @@ class _Insertion:
             self._keys_skipped += 1
         return key
 
-    def _resolve(self, old: Any, row: Any) -> Any:
+    def _resolve(self, row: Any, old: Any) -> Any:
         if old is None or self._conflict == "replace":
             return row
         if self._conflict == "update":

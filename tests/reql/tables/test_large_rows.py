@@ -50,6 +50,8 @@ def random_queries(rng, rows):
     changes = rng.choice([True, "always"])
     zipped = T.eq_join("id", OTHER).zip()
     queries = [one[name], one.get_field(name), one.pluck(name, spec), one.has_fields(spec), one.do(function)]
+    chains = [reduce(getitem, random_path(rng, row), one) for _ in range(6)]
+    queries += [*chains, chains[0].default(lambda message: message), chains[1][r.expr("a") + ""]["b"], chains[2][-1][0]]
     queries += [one.without(name, "pad"), one.without(name).keys(), one.merge(plain).keys(), T.nth(0).without("id")]
     queries += [one.merge(layer) for layer in layers] + [one.merge(plain, rng.choice(layers))]
     queries += [T.pluck(spec), T.with_fields("id", spec), T.without("pad", name), T.get_all(key, key).map(function)]
@@ -58,6 +60,7 @@ def random_queries(rng, rows):
     queries += [zipped, zipped.pluck(spec, "id"), zipped.map(function), zipped.max("id")]
     queries += [one.update(layer, return_changes=changes) for layer in rng.sample(layers, 3)]
     queries += [r.expr([key, 0]).for_each(lambda id: T.get(id).update({"z": id}, return_changes=changes))]
+    queries += [T.insert(literal(random_object(rng) | {"id": id}), conflict="update") for id in (key, 0)]
     queries += [one.update(rng.choice(layers)), T.update(rng.choice(layers)), T.get_all(1, index="n")["id"]]
     queries += [one.update(rng.choice(layers), return_changes=changes)["changes"]["new_val"].pluck(name), T]
     feeds = [T.pluck("id", spec).changes(), T.map(function).changes(), T.changes(squash=True)]
@@ -104,6 +107,8 @@ def test_responses_match_those_for_decoded_rows(seed, monkeypatch):
 ONE = T.get(1)
 NARROW_QUERIES = {
     "a field": ONE["n"],
+    "a nested field": ONE["body"]["lines"][2],
+    "an upsert": T.insert({"id": 1, "n": 3}, conflict="update"),
     "pluck": ONE.pluck("id", {"body": "title"}),
     "without": ONE.without("body"),
     "merge": ONE.merge(lambda row: {"m": row["n"] + 1}),
@@ -122,7 +127,6 @@ NARROW_QUERIES = {
 @pytest.mark.parametrize("name", NARROW_QUERIES)
 def test_large_field_is_not_decoded(name, monkeypatch):
     world = FeedWorld()
-    world.plans_filters = False  # index advice decodes a sample of rows
     world.make_table("other", [{"id": 1, "name": "x"}])
     world.run(T.insert([{"id": key, "body": {"lines": ["x" * 500] * 80, "title": "x"}, "n": 0} for key in range(2)]))
     world.run(T.index_create("n"))
