@@ -45,7 +45,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "version": Subcommand("main", "version", "Print the version."),
     },
     "Queries": {
-        "query": Subcommand("querying.query", "query", "Run one query and print its result."),
+        "query": Subcommand("querying.query", "query", "Run one query, as to list, create or read tables."),
         "shell": Subcommand("querying.query", "shell", "Run queries interactively."),
         "queries": Subcommand("queries", "queries", "Show statistics for each shape of query."),
     },
@@ -197,7 +197,10 @@ def version() -> None:
 
 @main.group(cls=SectionedGroup)
 def log() -> None:
-    """Inspect the write-ahead log in a data directory."""
+    """Inspect the write-ahead log in a data directory.
+
+    To list recent write queries instead, use `rewinddb writes`.
+    """
 
 
 def log_options(command: Callable[..., None]) -> Callable[..., None]:

@@ -15,7 +15,7 @@ _TASKS: Final = {
         """`rewinddb query 'r.db_list()'` lists the databases.\n"""
         "`rewinddb query --db DB 'r.table_list()'` lists the tables of one."
     ),
-    "users user grant": """`rewinddb query 'r.db("rethinkdb").table("users")'` lists users. The console edits them.""",
+    "users user": """`rewinddb query 'r.db("rethinkdb").table("users")'` lists users. The console edits them.""",
     "logs": """`rewinddb query 'r.db("rethinkdb").table("logs")'` shows the server's messages.""",
     "console ui web": "`rewinddb serve` prints the URL of the console.",
 }
@@ -78,7 +78,11 @@ EXAMPLES: Final = {
 }
 _NOTES: Final = {
     "undo": "`rewinddb writes` lists the queries with their IDs, newest first.",
-    "backup": "`rewinddb backup` takes a backup, and `rewinddb backups` lists them.",
+    "history": "For a whole table, `rewinddb writes DB.TABLE` lists the queries, and `rewinddb diff` the changed rows.",
+    "backup": (
+        "`rewinddb backup` takes a backup, and `rewinddb backups` lists them.\n"
+        "It goes to the vaults, which `rewinddb vault add` names. `rewinddb dump -f FILE` writes a file."
+    ),
     "log": "`rewinddb writes DB.TABLE` lists who wrote to a table.",
     "rollback": "This command reverses a cutover. For data, use `rewinddb undo QUERY` or `rewinddb restore --to 10m`.",
 }
