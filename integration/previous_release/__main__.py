@@ -13,7 +13,7 @@ from integration.kit.releases import RELEASES, Release
 from integration.previous_release import selection
 from integration.previous_release.changes import changed_tests
 
-TEST_FILES = ("integration", "tests", "pyproject.toml", "README.md", "conf/*.yaml", "deploy", "docs")
+TEST_FILES = ("integration", "tests", "benchmarks", "pyproject.toml", "README.md", "conf/*.yaml", "deploy", "docs")
 """The tests and what they read. The release's source is left out, so that they can import only this build."""
 
 

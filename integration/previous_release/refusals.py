@@ -6,17 +6,12 @@ commands and terms cannot break a program and are not listed.
 """
 
 REFUSALS = {
-    "test_repairs_and_deletions_fit_beside_the_reserve": (
-        "A job fails if its scratch files would leave the server short of disk space.",
-        "Rows cannot be deleted once half of the disk's reserve is used, and unflushed writes count as used.",
+    "test_status_passes_on_every_member": ("`status` and `/health/ready` fail for a member that is slow or stalled.",),
+    "test_unread_cursors_and_feeds_wait_for_their_client": (
+        "At the memory limit, an open cursor fails, and a feed overflows before its queue is full.",
     ),
-    "test_cluster_writes_on_with_one_full_follower": (
-        "The leader refuses writes if it has no majority without members whose disks are full.",
-    ),
-    "test_small_queries_run_in_a_container_that_others_have_filled": (
-        "A large query is aborted when the processes of its container hold seven eighths of the limit.",
-    ),
-    "test_last_release_joins_after_the_drop_of_a_small_table": (
-        "A server of an earlier version cannot join a cluster that has kept a dropped table.",
+    "test_burst_of_reads_of_the_past_is_answered": ("A user's 8,001st waiting read of the past is refused.",),
+    "test_grant_on_a_database_opens_the_past_of_its_dropped_table": (
+        "A grant on a database does not open the past of a dropped one with the same name.",
     ),
 }

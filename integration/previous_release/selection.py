@@ -28,10 +28,13 @@ LEFT_OUT = {
         "backup/stateful/*",
         "backup/test_buckets.py",
         "backup/test_interrupted_jobs.py",
+        "backup/test_kept_tables.py",
         "cli/test_shell_scripts.py",
         "consensus/*test_chaos.py",
         "migration/test_cutover_cluster.py",
         "migration/test_cutover_crashes.py",
+        "server/test_compaction_limits.py",
+        "server/test_full_disk.py",
         "server/test_prometheus.py",
     ),
     "it measures the memory of processes": ("server/test_soak.py",),
@@ -42,8 +45,16 @@ LEFT_OUT = {
 """The tests that cannot judge this build, by reason. A different answer of this build is never a reason."""
 
 EXPECTED_FAILURES = {
-    "backup/test_time_travel.py::test_restore_renamed_by_key_and_in_place": "Commands refused a time without a zone.",
+    "backup/test_erasure.py::test_no_reader_of_the_past_returns_erased_row": (
+        "A restore replaced an unchanged table with a copy."
+    ),
+    "backup/test_replaced_members.py::test_new_leader_has_the_lease_the_missing_log_and_all_origins": (
+        "An upsert and a plain insert had the same text."
+    ),
     "cli/test_dump_commands.py::test_invalid_options[arguments4]": "`--as NAME` was a usage error.",
+    "migration/test_way_back.py::test_way_back_keeps_everything_or_names_it[rewinddb]": (
+        "A restore into another server described a replaced index as an added one."
+    ),
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
 

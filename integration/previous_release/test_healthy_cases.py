@@ -1,10 +1,11 @@
-"""The nearest healthy case of each refusal in `refusals.py` passes while an application keeps writing.
+"""The nearest healthy case of each refusal, in `refusals.py` or of an earlier release, passes under steady writes.
 
 A check that compares two moving things, such as a listing and the log, can pass when idle and fail under load.
 """
 
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import wraps
 
@@ -177,6 +178,46 @@ class TestDeployment:
         file.write_text(json.dumps(cluster.default_settings(member) | {"backup": backup}))
         ports = "--driver-port", member.driver_port, "--cluster-port", member.cluster_port, "--no-http"
         run_cli("serve", "--config", file, "--data-dir", member.folder, *ports, "--check-config")
+
+    @under_writes
+    def test_status_passes_on_every_member(self, cluster):
+        for member in cluster.members:
+            run_cli("status", *cluster.client_flags, "-c", f"127.0.0.1:{member.driver_port}")
+
+    @under_writes
+    def test_unread_cursors_and_feeds_wait_for_their_client(self, cluster, conn):
+        rows = r.range(300).map(lambda n: {"id": ["unread", n], "text": "x" * 4000, "note": None})
+        feeds = [CARTS.changes()["new_val"]["id"].run(conn) for _ in range(3)]
+        CARTS.insert(rows).run(conn)
+        cursors = [CARTS.has_fields("text").run(conn, max_batch_rows=10) for _ in range(20)]
+        assert [len(list(cursor)) for cursor in cursors] == [300] * 20
+        for feed in feeds:
+            assert {feed.next(wait=DEADLINE_S)[1] for _ in range(300)} == set(range(300))
+
+    @under_writes
+    def test_burst_of_reads_of_the_past_is_answered(self, cluster, conn):
+        def read(_):
+            with cluster.connect() as own:
+                return CARTS.get("burst")["fee"].run(own, at=before)
+
+        CARTS.insert({"id": "burst", "fee": 5}).run(conn)
+        before = moment_between_writes(conn)
+        CARTS.get("burst").update({"fee": None}).run(conn)
+        with ThreadPoolExecutor(20) as clients:
+            assert list(clients.map(read, range(20))) == [5] * 20
+
+    @under_writes
+    def test_grant_on_a_database_opens_the_past_of_its_dropped_table(self, cluster, conn):
+        shop = r.db("shop")
+        r.db_create("shop").run(conn)
+        shop.table_create("items").run(conn)
+        shop.table("items").insert({"id": 1}).run(conn)
+        SYSTEM.table("users").insert({"id": "clerk", "password": "secret"}).run(conn)
+        shop.grant("clerk", {"read": True, "history": True}).run(conn)
+        before = moment_between_writes(conn)
+        shop.table_drop("items").run(conn)
+        with cluster.connect(user="clerk", password="secret") as clerk:
+            assert keys_in(clerk, shop.table("items"), at=before) == {1}
 
 
 def moment_between_writes(conn):
