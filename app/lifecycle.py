@@ -31,6 +31,8 @@ from rewinddb.server.host.systemd import report_status
 log = logging.getLogger("rewinddb.server")
 
 RETRY_DELAY_S: Final = 1.0
+FORWARDED_TRANSIT_S: Final = 0.25  # a busy member may still be sending what it forwarded before the transfer
+FORWARDED_DRAIN_S: Final = 2.0  # ample for a refusal, and a long read is retried on the new leader anyway
 
 
 class Lifecycle:
@@ -166,6 +168,7 @@ class Lifecycle:
         server.is_stopping = True
         server.deleted_log.tick()
         server.features.replication.log_proofs()
+        was_leader = server.node.is_leader
         await server.features.departures.announce()
         await self._stop_listening()
         await server.features.branches.stop()
@@ -173,6 +176,8 @@ class Lifecycle:
             await server.web.stop()
         await self._drain_connections(timeout_s)
         if server.is_started:
+            if was_leader and not server.node.is_leader:
+                await self._answer_forwarded_queries()
             await server.features.departures.depart()
         server.index_builds.stop()
         self._stop_tasks()
@@ -222,6 +227,18 @@ class Lifecycle:
         others = server.readers.drain(timeout_s)
         await server.clients.drain(timeout_s)
         await others
+
+    async def _answer_forwarded_queries(self) -> None:
+        """Lets a former leader answer the queries that reached it just before it transferred leadership.
+
+        A refused write is retried on the new leader. Without a response, its client would learn only that it "may or
+        may not have been applied".
+        """
+        server = self._server
+        served, until_s = server.evaluator.served, server.reactor.seconds() + FORWARDED_DRAIN_S
+        await server.cluster_service.sleep(FORWARDED_TRANSIT_S)
+        while served.owes_response and server.reactor.seconds() < until_s:
+            await server.cluster_service.sleep()
 
     def _stop_tasks(self) -> None:
         server = self._server

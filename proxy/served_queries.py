@@ -173,6 +173,11 @@ class ServedQueries:
         """Lists the queries and open streams that other servers have forwarded, or only the one with this ID."""
         return [served.as_running_query() for served in self._serving.values() if query_id in ("", served.query_id)]
 
+    @property
+    def owes_response(self) -> bool:
+        """Whether a forwarded query still waits for its first response."""
+        return bool(self._unsent) or any(served.is_unanswered for served in self._serving.values())
+
     def kill(self, query_id: str) -> bool:
         """See `Clients.kill`."""
         for served in list(self._serving.values()):
@@ -222,6 +227,10 @@ class _ServedQuery(QueryEntryPoint):
     @cached_property
     def query_id(self) -> str:
         return str(uuid5(QUERY_ID_NAMESPACE, f"{self._member} {self._number}"))
+
+    @property
+    def is_unanswered(self) -> bool:
+        return self._cursor is None and self._kill_error is None
 
     def as_running_query(self) -> RunningQuery:
         """The query as a row of the table `jobs`."""

@@ -210,6 +210,19 @@ def test_rolling_restart_does_not_affect_other_clients(cluster_of):
         cluster.wait_for_voters(3)
 
 
+def test_stopping_leader_answers_a_forwarded_query_that_has_not_written_yet(cluster_of):
+    cluster = cluster_of(3)
+    leader = cluster.leader()
+    slow_key = r.js("var began = Date.now(); while (Date.now() - began < 700); 1")
+    queries = r.db("rethinkdb").table("jobs").filter({"type": "query"})["info"]["query"]
+    with cluster.followers()[0].connect() as conn, leader.connect() as there, ThreadPoolExecutor() as pool:
+        r.expr([r.table_create("t"), r.js("1")]).run(there)
+        writing = pool.submit(r.table("t").insert({"id": slow_key}).run, conn)
+        wait_until(lambda: writing.done() or any("Date.now" in one for one in queries.run(there)), "the query")
+        assert leader.process.stop() == 0
+        assert writing.result()["inserted"] == 1
+
+
 def test_leadership_transfer_does_not_interrupt_a_multi_write_query(cluster_of):
     cluster = cluster_of(3)
     with cluster.leader().connect() as conn:
