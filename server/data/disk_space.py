@@ -1,9 +1,9 @@
-"""Measures a disk, and defines the order in which the users of its space give way.
+"""Measures a disk, and defines the order in which its space is reclaimed.
 
 No other module asks the file system for free space, or compares it with a threshold of its own. From the top:
 
     `warning`       the issue `disk_low` appears, and the kept tables of routine drops are released
-    `history`       the history gives way from its oldest end
+    `history`       the history is deleted from its oldest end
     `nearly_full`   no history is left. Branches stop, the leader steps down, and the kept tables of accidents go
     `margin`        jobs and other maintenance stop
     `reserve`       writes are refused, except for deletions and drops
@@ -226,7 +226,7 @@ class Disk:
         return space.above(space.levels.warning)
 
     def for_history(self) -> Space:
-        """The space by which to judge the history. It includes what gives way first."""
+        """The space by which to judge the history. It includes what is reclaimed first."""
         space = self._measure().plus(self.usage.routine_bytes)
         if (
             self.is_freeing or self.has_released
@@ -236,7 +236,7 @@ class Disk:
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether it would still be nearly full without everything that gives way before an accident's table."""
+        """Whether it would still be nearly full without everything that is deleted before an accident's table."""
         space = self._measure().plus(self.usage.routine_bytes + self.usage.history_bytes)
         return space.free_bytes < space.levels.nearly_full
 
@@ -255,6 +255,6 @@ class Disk:
         usage, levels = self.usage, Levels.of(self.usage.disk_bytes)
         return (
             f"Disk space is low: {format_size(usage.free_bytes)} of {format_size(usage.disk_bytes)} are free. "
-            f"{usage.describe()} The history gives way below {format_size(levels.history)}, and the kept tables of "
+            f"{usage.describe()} History is deleted below {format_size(levels.history)}, and the kept tables of "
             f"accidents below {format_size(levels.nearly_full)}. Free some space, or enlarge the disk."
         )

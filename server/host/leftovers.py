@@ -1,4 +1,4 @@
-"""Finds the files of a data directory that give way first when its disk runs short, and measures what they take."""
+"""Finds the files of a data directory that are deleted first when its disk runs short, and measures what they take."""
 
 from __future__ import annotations
 

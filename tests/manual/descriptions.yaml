@@ -94,7 +94,7 @@ issues:
   cluster_unavailable: "There is no leader, so writes fail. See [Failover](cluster.md#failover)"
   constraint_lost: "A table has [lost a unique index, its row expiry or its schema](unique-indexes.md#lost-constraints-and-duplicates)"
   disk_full: "Writes are refused until [space is freed](troubleshooting.md#the-disk-is-full)"
-  disk_low: "A server's disk is so full that its [history will give way](sizing.md#when-the-disk-fills)"
+  disk_low: "A server's disk is so full that its [history will be deleted](sizing.md#when-the-disk-fills)"
   disk_nearly_full: A server's disk is nearly full
   expiry_paused: "[Row expiry](row-expiry.md#pausing) is paused for some tables, as after a restore"
   frequent_elections: "The cluster has [lost its leader](troubleshooting.md#a-member-is-slow-or-stalled) five times in five minutes"

@@ -106,7 +106,7 @@ class RetainedHistory(NamedTuple):
 class CheckpointManager:
     """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
-    `in_thread` runs blocking calls. `free_leftovers` starts to delete the files that give way before any checkpoint,
+    `in_thread` runs blocking calls. `free_leftovers` starts to delete the files that must go before any checkpoint,
     and returns whether space is being freed.
 
     Attributes:

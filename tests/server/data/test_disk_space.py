@@ -1,4 +1,4 @@
-"""The order in which the users of a disk give way."""
+"""The order in which disk space is reclaimed."""
 
 import random
 from itertools import pairwise
