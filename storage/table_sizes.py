@@ -109,7 +109,7 @@ def estimate_row_bytes(reader: Reader, table_id: int, rows: int) -> int:
     if (rough := max(map(len, ends), default=0) * rows) < FULL_READ_BYTES:
         return rough
     sizes = [len(entry) for part in _sample(reader, low, rows) for entry in part]
-    return sum(sizes) * rows // max(len(sizes), 1)
+    return sum(sizes) * rows // len(sizes) if sizes else rough
 
 
 def _apportion(files: Sequence[StoredFile], estimates: dict[bytes, float]) -> dict[bytes, float]:
@@ -140,7 +140,7 @@ def _sample(reader: Reader, prefix: bytes, rows: int) -> Iterator[list[bytes]]:
         yield _read(reader, prefix, high, FULL_READ_ROWS, FULL_READ_BYTES)
         return
     ends = [key for reverse in (False, True) for key in _quick_chunk(reader, prefix, high, 1, reverse)[0]]
-    if ends:
+    if len(ends) == 2:  # an end may be hidden behind deleted rows, as the head of a queue is
         width = max(map(len, ends))
         first, last = (int.from_bytes(key.ljust(width, b"\0"), "big") for key in ends)
         for probe in range(PROBES):

@@ -8,7 +8,7 @@ from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.table_sizes import MAX_AGE_S, TableSizes
+from rewinddb.storage.table_sizes import MAX_AGE_S, TableSizes, estimate_row_bytes
 
 
 class Tables:
@@ -88,3 +88,16 @@ def test_a_small_table_beside_one_with_files_of_its_own(tables):
     files = [StoredFile(b"m", large + b"a", 1_000_000), StoredFile(large + b"b", large + b"z", 9_000_000)]
     shares = tables.sizes.shares(tables.engine, files, tables.catalog, tables.counts.get)
     assert shares == pytest.approx({1: 0.01, 2: 0.99}, abs=0.001)
+
+
+@pytest.mark.parametrize("deleted", [range(30_000), range(5_000, 35_000)], ids=["head", "tail"])
+def test_queue_with_one_end_deleted(tables, deleted):
+    tables.add(1, [20] * 35_000)
+    tables.add(2, [20] * 5_000)
+    changes = WriteSet()
+    for number in deleted:
+        changes.delete(table_prefix(1) + number.to_bytes(4, "big"))
+    tables.engine.write(changes, tables.engine.applied_index + 1)
+    tables.counts[1] = 5_000
+    assert tables.shares() == pytest.approx({1: 0.5, 2: 0.5}, abs=0.1)
+    assert estimate_row_bytes(tables.engine, 1, 100_000) == pytest.approx(2_500_000, rel=0.25)

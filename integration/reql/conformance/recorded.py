@@ -95,6 +95,8 @@ class CorpusRun:
         except errors.ReqlError as error:
             if not answers.is_from_server(error):
                 raise
+            if step.variable and step is not case.steps[-1]:  # the next steps need it
+                raise RuntimeError(f"{step.source} failed: {error}") from None
             answer = answers.from_error(error)
         return answers.prepare(answers.normalize(answer, self.names), case.directives)
 
