@@ -75,6 +75,7 @@ QUERIES: Final[dict[str, Callable[[int], Any]]] = {
     "the total of each invoice": lambda _: INVOICES.map(lambda row: row["lines"].sum(lambda line: line["cents"])),
     "a filter of drawings by a small field": lambda _: DRAWINGS.filter({"state": "open"}).count(),
     "surveys joined with teams": lambda _: SURVEYS.eq_join("team", TEAMS).zip().pluck("state", "team_name"),
+    "each invoice merged with its team": lambda _: INVOICES.merge(lambda row: {"by": TEAMS.get(row["team"])}),
     "the size of each upload": lambda _: UPLOADS.map(lambda row: row["content"].count()),
     "figures as JSON text": lambda n: DRAWINGS.get(n % ROWS)["figures"].limit(100).to_json_string(),
     "a counter in a drawing": lambda n: DRAWINGS.get(n % ROWS).update({"views": r.row["views"] + 1}),

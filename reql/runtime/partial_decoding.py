@@ -1,13 +1,12 @@
 """Projection pushdown: decodes only the fields of a stored row that a query reads.
 
-If the fields that a function reads cannot be determined, all are decoded. The rest of a long row, after the last
-field that is read, is not even scanned. Other fields of large rows, and paths within them, come from `model/lazy_row`.
+If the fields that a function reads cannot be determined, all are decoded. A typed decoder skips the other fields
+of a small row. The fields of a large row, and paths within them, come from `model/lazy_row`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from itertools import repeat
 from typing import Any, Final, TypedDict
@@ -27,12 +26,8 @@ from rewinddb.reql.syntax.traits import NAMES_FIELDS
 NO_FIELDS: Final[Fields] = frozenset()
 MIN_PARTIAL_ROWS: Final = 48  # planning a partial decoding can cost as much as decoding some rows
 MIN_PARTIAL_BYTES: Final = 32 << 10  # of a chunk with fewer rows
-MIN_CUT_ROWS: Final = 32
-MIN_CUT_BYTES: Final = 600  # skipping fewer bytes of a row is faster than cutting them off
-LEADING_BYTES: Final = 2048
 MIN_LAZY_SCAN_BYTES: Final = 16 << 10  # skipping the members of a shorter row costs little more than caching them
 MIN_MEMBER_BYTES: Final = 128  # on average; locating smaller members costs nearly as much as decoding them
-_split_row: Final = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _ROW: Final = (int(Term.VAR), int(Term.IMPLICIT_VAR))
 _FIELD_ACCESS: Final = (int(Term.BRACKET), int(Term.GET_FIELD))
 _ELEMENT_ACCESS: Final = (int(Term.BRACKET), int(Term.NTH))
@@ -185,7 +180,7 @@ def decode_all(texts: Sequence[bytes]) -> list[Any]:
 
 def decode_without(texts: Sequence[bytes], names: Sequence[str]) -> list[Any]:
     """Decodes rows, but may skip these fields. It does in large rows, if they are most of the first."""
-    first = _sample_row(texts[0])
+    first = _sample_row(texts[0]) if names else None
     if first is None or 2 * _bytes_of(first, names) < len(first.text):
         return decode_all(texts)
     return [d.loads(text if (row := lazy_row(text)) is None else row.replaced(names)) for text in texts]
@@ -228,12 +223,7 @@ def decoder(fields: Fields) -> Decode:
         return decode_all  # msgspec confuses non-ASCII names with the empty name
     # The names come from a query. TypedDict's functional form accepts that, but a type checker cannot.
     shape = TypedDict("shape", dict.fromkeys(sorted(fields), Any), total=False)  # type: ignore[misc]
-    complete = TypedDict("complete", dict.fromkeys(sorted(fields), Any))  # type: ignore[misc]
     decode = msgspec.json.Decoder(shape).decode
-    decode_complete: Callable[[bytes], list[Any]] = msgspec.json.Decoder(list[complete]).decode
-
-    known_marker = b""  # finding one scans a whole row, which a chunk of a few large rows cannot afford each time
-
     tree = dict.fromkeys(fields)
 
     def decode_large(text: bytes) -> Any:
@@ -241,19 +231,8 @@ def decoder(fields: Fields) -> Decode:
         return decode(text) if row is None else row.read(tree)
 
     def decode_fields(texts: Sequence[bytes]) -> list[Any]:
-        nonlocal known_marker
-        marker = b""
-        if len(texts) >= MIN_CUT_ROWS:
-            marker = _end_marker(texts[0], fields)
-        elif texts and len(texts) * len(texts[0]) >= MIN_PARTIAL_BYTES:
-            marker = known_marker = _large_row_marker(texts[0], fields, known_marker)
-        if marker:
-            # A cut within a nested object leaves invalid JSON, and one before a field that is read leaves that missing.
-            with suppress(*UNDECODABLE):
-                return decode_complete(b"[%b}]" % b"},".join([text[: text.find(marker)] for text in texts]))
-            known_marker = b""
         try:
-            if texts and len(texts[0]) >= MIN_LAZY_SCAN_BYTES and _skips_most(texts[0], fields):
+            if texts and len(texts[0]) >= MIN_LAZY_SCAN_BYTES and skips_most(texts[0], fields):
                 return list(map(decode_large, texts))
             return list(map(decode, texts))
         except UNDECODABLE:
@@ -262,30 +241,7 @@ def decoder(fields: Fields) -> Decode:
     return decode_fields
 
 
-def _skips_most(text: bytes, fields: Fields) -> bool:
+def skips_most(text: bytes, fields: Fields) -> bool:
     """Whether the offsets of rows like this one save more time than they take to find."""
     row = _sample_row(text) if len(fields) <= MAX_PATHS else None
     return row is not None and 2 * _bytes_of(row, fields) < len(text)
-
-
-def _large_row_marker(text: bytes, fields: Fields, known: bytes) -> bytes:
-    """Like `_end_marker`, but only for fields near the start of a row, and without a scan if `known` is there too."""
-    start = text[:LEADING_BYTES]
-    if known and known in start:
-        return known
-    return _end_marker(text, fields) if all(b'"%b":' % name.encode() in start for name in fields) else b""
-
-
-def _end_marker(text: bytes, fields: Fields) -> bytes:
-    """The start of a row's first member after `fields`. Empty unless cutting the row there saves time."""
-    if len(text) < MIN_CUT_BYTES:
-        return b""
-    try:
-        names = list(_split_row(text))
-        following = names[max(map(names.index, fields)) + 1]
-    except (*UNDECODABLE, ValueError, IndexError):
-        return b""
-    if not following[:1].isidentifier():  # the marker could then begin inside a string
-        return b""
-    marker = b",%b:" % d.dumps(following)
-    return marker if 0 < text.find(marker) <= len(text) - MIN_CUT_BYTES else b""

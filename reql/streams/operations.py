@@ -23,6 +23,13 @@ NO_ROWS: Final = object()
 """An accumulator that has received no rows; its group does not exist yet."""
 
 
+class RowEdit(NamedTuple):
+    """The fields that the functions of `merge` or `without` read, and those that it sets or removes."""
+
+    reads: Fields
+    changes: Fields
+
+
 class Operation:
     """One step of a stream. `kind` and `func` are inspected by `changes` and the planner; `path` is the term's.
 
@@ -69,6 +76,10 @@ class Operation:
         """Like `reads`, with the paths into the fields where it reads only a part of them."""
         fields = self.reads()
         return None if fields is None or len(fields) > MAX_PATHS else [(name,) for name in fields]
+
+    def edit(self, env: Env) -> RowEdit | None:
+        """Describes it, if it has no effects, and leaves all but some named fields unread and unchanged."""
+        return None
 
     def drops(self) -> list[str] | None:
         """Returns the fields that it removes without reading them, if that is all it does."""

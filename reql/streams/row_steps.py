@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
+from rewinddb.model.index_function import Fields
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node, Parameter
 from rewinddb.reql.syntax.registry import has_trait
@@ -19,9 +20,13 @@ _ROW: Final = (Term.VAR, Term.IMPLICIT_VAR)
 
 
 class RowStep(NamedTuple):
-    """`keeps` says whether a field has the same value afterwards, or is still missing, unless the step fails."""
+    """`keeps` says whether a field has the same value afterwards, or is still missing, unless the step fails.
+
+    `changes` are the fields that it does not keep, if it keeps all but some named ones.
+    """
 
     keeps: Callable[[str], bool]
+    changes: Fields | None = None
 
     def keeps_all(self, fields: Iterable[str] | None) -> bool:
         """None stands for the whole row."""
@@ -93,7 +98,8 @@ def _object_step(term: int, arguments: Sequence[Node], parameters: Sequence[Any]
             return _KEEPS_NONE
     if term == Term.PLUCK:
         return RowStep((whole - partly).__contains__)
-    return RowStep(lambda name: name not in whole and name not in partly)
+    changes = frozenset(whole | partly)
+    return RowStep(lambda name: name not in changes, changes)
 
 
 def _value(node: Node, parameters: Sequence[Any]) -> Any:

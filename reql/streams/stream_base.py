@@ -31,6 +31,7 @@ from rewinddb.reql.runtime.partial_decoding import (
 )
 from rewinddb.reql.runtime.values import Value
 from rewinddb.reql.streams.operations import Operation, Rows, reads_of
+from rewinddb.reql.streams.row_edits import edits_of
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
 
 FIRST_CHUNK: Final = 16
@@ -170,11 +171,14 @@ class Stream(Value):
             return self._operate_in_chunks(env, rows)
         return self._operate(env, rows, 0)
 
-    def _decoded(self, env: Env) -> Any:
+    def _decoded(self, env: Env, is_sent: bool = False) -> Any:
         """Returns the next rows after all operations, decoding only the fields that they need."""
         texts = self.source_texts(env)
         if texts is None:
             return None
+        if not self.operations and not is_worth_partial_decoding(texts):
+            self._partial = None
+            return decode_all(texts)
         if len(texts) > self.chunk_size.rows:
             return self._operate_in_chunks(env, decode_all(texts))
         decode = self._decode
@@ -195,10 +199,14 @@ class Stream(Value):
             begin = 0
             if self._prefilter is not None and is_worth_partial_decoding(texts):
                 begin, texts = self._apply_prefilter(env, *self._prefilter, texts)
-            if decode is decode_all and texts and len(texts[0]) >= MIN_LAZY_BYTES and (dropped := self._dropped(begin)):
-                rows = decode_without(texts, dropped)
-            else:
+            if decode is not decode_all or not texts or len(texts[0]) < MIN_LAZY_BYTES:
                 rows = decode(texts)
+            elif edits := edits_of(env, self.operations[begin:], texts[0], is_sent=is_sent):
+                self._partial = None
+                sources, rows = edits.split(texts)
+                return edits.join(env, sources, self._operate(env, rows, begin))
+            else:
+                rows = decode_without(texts, self._dropped(begin))
             known = PartialRows(rows, texts)
             if decode is decode_all:
                 self._partial = None
@@ -236,8 +244,8 @@ class Stream(Value):
             left = self._operate(env, rows, 0, count)
         except MissingFieldError:  # its message needs the whole row
             return 0, texts
-        if len(left) * 4 > len(rows) * 3:
-            self._prefilter = None  # decoding nearly all rows twice is slower
+        if len(left) * 4 > len(rows) * 3 and len(texts[0]) < MIN_LAZY_BYTES:
+            self._prefilter = None  # decoding nearly all small rows twice is slower
         return count, _texts_of(left, rows, texts)
 
     def fields(self) -> Fields | None:
@@ -261,9 +269,9 @@ class Stream(Value):
             return path_decoder(reads.tree, reads.required)
         return decoder(fields)
 
-    def _dropped(self, at: int) -> list[str] | None:
+    def _dropped(self, at: int) -> list[str]:
         """Returns the fields that the operation at this index removes unread."""
-        return self.operations[at].drops() if at < len(self.operations) else None
+        return (self.operations[at].drops() if at < len(self.operations) else None) or []
 
     def restore_full_row(self, error: ReqlError) -> None:
         """Makes an error about a partially decoded row of the last chunk show the whole row."""
@@ -333,7 +341,7 @@ class Stream(Value):
             if all(operation.keeps_rows for operation in self.operations):
                 kept = self.filtered_chunk(env, NO_FIELDS)
                 return None if kept is None else kept[1]
-        rows = self.chunk(env)
+        rows = self._decoded(env, is_sent=True) if self.has_texts and not self._expanding else self.chunk(env)
         if rows is None:
             return None
         if (self._is_size_bounded and not env.has_copies) or (

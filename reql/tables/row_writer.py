@@ -61,6 +61,10 @@ class MergingUpdate(partial[Any]):
     """A `RowUpdate` that merges its last argument into the row: an object, or a `Func` that returns one."""
 
 
+def delete_row(old: Any) -> None:
+    """The `RowUpdate` of a deletion."""
+
+
 class WriteStats:
     """The result of a write: counters, the first error, changes and warnings."""
 
@@ -191,11 +195,15 @@ def is_changed(
     return not ((old == new or _TIME_TEXT in new_text) and order.equal(old, new, pace))
 
 
-def update_as_text(update: RowUpdate, primary_key: str, old_text: bytes, pace: MaybeYield) -> tuple[bytes, bool] | None:
-    """Updates a large row, and copies the fields that the update does not set. Returns the text and `is_changed`.
+def update_as_text(
+    update: RowUpdate, primary_key: str, old_text: bytes, pace: MaybeYield
+) -> tuple[bytes | None, bool] | None:
+    """Updates or deletes a large row, and copies the fields that are not set. Returns the text and `is_changed`.
 
     Returns None if the caller has to apply `update` to the decoded row. It also does for an error, which may show it.
     """
+    if update is delete_row:
+        return None, True
     if not isinstance(update, MergingUpdate) or (row := lazy_row(old_text)) is None:
         return None
     change, decoded = update.args[-1], {}
@@ -332,7 +340,7 @@ class RowWriter:
         ):
             new_text, has_changed = updated
             old: Any = Fragment(old_text)
-            new: Any = Fragment(new_text)
+            new: Any = new_text and Fragment(new_text)
         else:
             old = None if old_text is None else d.loads(old_text)
             try:

@@ -68,7 +68,8 @@ class WriteIsolation:
                 break
             if self._snapshot is None and not is_isolated:
                 self.pin()
-            size += len(rows) * min_json_size(rows[:1], self._env.fibers.maybe_yield)
+            text = stream.text_of(rows[0]) if rows else None  # of a row that was not decoded whole
+            size += len(rows) * (len(text) if text else min_json_size(rows[:1], self._env.fibers.maybe_yield))
             if size >= DEFAULT_BATCH_BYTES:
                 break
         return batch

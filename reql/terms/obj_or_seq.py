@@ -39,7 +39,7 @@ from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, Step, path_tr
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import tree_read
+from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
@@ -52,6 +52,7 @@ from rewinddb.reql.runtime.values import (
     describe_short,
     yielding_rows,
 )
+from rewinddb.reql.streams.operations import RowEdit
 from rewinddb.reql.streams.row_sources import (
     Operation,
     Rows,
@@ -264,9 +265,11 @@ class ObjectTermPlan:
                 return self.apply(env, row.read(tree), node, leading)
         elif (dropped := self.dropped_names(env, leading)) is not None:
             return self._from_text(value, row.replaced(dropped))
-        elif self.is_result and self.id is Term.MERGE and (touched := self._touched_by_merge(env, row)) is not None:
-            merged = self.apply(env, row.read(dict.fromkeys(touched)), node, leading)
-            return self._from_text(value, row.replaced(touched, d.dumps(merged, env.pace)))
+        elif self.is_result and not leading and (edit := self.edit(env)) and edit.reads <= row.members.keys():
+            touched = edit.reads | edit.changes
+            if not touched >= row.members.keys():
+                edited = self.apply(env, row.read(dict.fromkeys(touched)), node, leading)
+                return self._from_text(value, row.replaced(touched, d.dumps(edited, env.pace)))
         return self.apply(env, value.datum(), node, leading)
 
     def _from_text(self, source: SingleSelection, text: bytes) -> Any:
@@ -288,20 +291,22 @@ class ObjectTermPlan:
         names = [*leading, *(node.constant for node in self.nodes[1:])]
         return names if {str}.issuperset(map(type, names)) else None
 
-    def _touched_by_merge(self, env: Env, row: LazyRow) -> set[str] | None:
-        """Returns the fields of a row that `merge` reads or sets, or None for all or unknown."""
-        if max(len(row.members), len(self.nodes)) > MAX_PATHS:
+    def edit(self, env: Env) -> RowEdit | None:
+        """Returns the fields that `merge` or `without` reads and changes, if they are known and few."""
+        if self.is_spread or len(self.nodes) > MAX_PATHS:
             return None
         step = term_step(self.id, self.nodes[1:], env.params)
-        if step is None:
+        if step is None or step.changes is None:
             return None
-        touched = {name for name in row.members if not step.keeps(name)}
+        reads = NO_FIELDS
         for layer in self.nodes[1:]:
             if layer.term == Term.FUNC:
-                if (tree := tree_read(layer.run(env), row)) is None:
+                if (fields := fields_read(layer.run(env))) is None:
                     return None
-                touched.update(tree)
-        return touched if len(touched) < len(row.members) else None
+                reads |= fields
+        if len(self.nodes) > 2 and not reads.isdisjoint(step.changes):  # an earlier layer may remove what is read
+            return None
+        return RowEdit(reads, step.changes) if len(reads) + len(step.changes) <= MAX_PATHS else None
 
     def _check_value(self, env: Env, value: Any, node: Node | None) -> None:
         if node is None:
@@ -450,6 +455,9 @@ class ForEachObject(Operation):
 
     def paths(self) -> list[FieldPath] | None:
         return self._plan.named_paths(self._leading)
+
+    def edit(self, env: Env) -> RowEdit | None:
+        return self._plan.edit(env)
 
     def drops(self) -> list[str] | None:
         return self._plan.dropped_names(self._env, self._leading)

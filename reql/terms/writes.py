@@ -53,6 +53,7 @@ from rewinddb.reql.tables.row_writer import (
     RowWriter,
     WriteStats,
     check_new_row,
+    delete_row,
 )
 from rewinddb.reql.tables.single_row_write import change_runner, insert_runner
 from rewinddb.reql.tables.write_isolation import WriteIsolation, cannot_see_own_writes
@@ -461,6 +462,8 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     writer = writer_for(env, selection.table, durability, stats, use_hook)
     primary_key = selection.table.source.primary_key
     is_isolated = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
+    if not determinism & ~CONSTANT_NOW:
+        selection.stream.terminal_reads = frozenset({primary_key})  # the writer reads each row again
     with WriteIsolation(env) as before:
         if determinism & ~CONSTANT_NOW and selection.stream.is_in_memory:
             before.pin()  # the rows have all been read, but the function may read others
@@ -530,7 +533,7 @@ def _updated_by(function: Func, old: Any) -> Any:
 
 
 def _delete_rule(function: None) -> Any:
-    return lambda old: None
+    return delete_row
 
 
 _change_term(Term.REPLACE, "replace", "2", _replace_rule)

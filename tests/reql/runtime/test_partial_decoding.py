@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import orjson
 import pytest
-from hypothesis import example, given
+from hypothesis import given
 from hypothesis import strategies as st
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.reql.compilation.index_functions import compile_function
-from rewinddb.reql.runtime.partial_decoding import MIN_CUT_BYTES, MIN_CUT_ROWS, _end_marker, decoder, fields_read
+from rewinddb.reql.runtime.partial_decoding import decoder, fields_read
 
 ROWS = [
     {"id": i, "a": i % 7, "b": {"c": i, "d": [i]}, "é": "x" * (i % 5), **({"opt": i} if i % 2 else {})}
@@ -127,34 +127,6 @@ def test_decoder_returns_only_the_requested_fields(rows, fields):
     whole = list(map(orjson.loads, texts))
     expected = [{name: value for name, value in row.items() if name in fields} for row in whole]
     assert decoder(fields)(texts) == (expected if all(map(str.isascii, fields)) else whole)
-
-
-CUT_NAMES = st.sampled_from(["a", "b", "c", "m", ',"m":', "}"])
-CUT_VALUES = st.recursive(
-    st.one_of(st.integers(0, 9), CUT_NAMES),
-    lambda inner: st.one_of(st.lists(inner, max_size=2), st.dictionaries(CUT_NAMES, inner, max_size=3)),
-    max_leaves=5,
-)
-
-
-@pytest.mark.slow
-@given(
-    st.lists(st.dictionaries(CUT_NAMES, CUT_VALUES), max_size=3),
-    st.booleans(),
-    st.sampled_from([{"a"}, {"b"}, {"a", "b"}]),
-)
-@example([{"a": [{"c": 1, "m": 2}]}, {"a": 3, "m": 4}], False, {"a"})
-def test_long_rows_are_cut_only_after_the_fields_that_are_read(odd, is_sorted, fields):
-    usual = {"a": 1, "m": "x" * MIN_CUT_BYTES} if fields == {"a"} else {"a": 1, "b": [2], "m": "x" * MIN_CUT_BYTES}
-    rows = [usual] * MIN_CUT_ROWS + odd
-    texts = [orjson.dumps(row, option=orjson.OPT_SORT_KEYS if is_sorted else None) for row in rows]
-    assert decoder(frozenset(fields))(texts) == [{name: row[name] for name in fields & row.keys()} for row in rows]
-
-
-def test_long_rows_are_not_cut_inside_a_string():
-    rows = [{"a": 1, ":": "x" * MIN_CUT_BYTES}] * MIN_CUT_ROWS + [{"a": 2, "b,": ":"}, {":0,": 3}]
-    assert decoder(frozenset("a"))(list(map(orjson.dumps, rows))) == [{"a": 1}] * MIN_CUT_ROWS + [{"a": 2}, {}]
-    assert _end_marker(orjson.dumps(rows[0]), frozenset("a")) == b""
 
 
 def test_few_large_rows_of_changing_shapes_are_decoded_in_part():

@@ -57,12 +57,17 @@ def random_queries(rng, rows):
     queries += [T.pluck(spec), T.with_fields("id", spec), T.without("pad", name), T.get_all(key, key).map(function)]
     queries += [T.map(lambda row: function(row).default(None)), T.filter(function)["id"], T.concat_map(function)]
     queries += [r.expr([key]).map(lambda id: T.get(id)[name]), r.expr([key]).map(lambda id: T.get(id).pluck(name))]
+    queries += [T.merge(layer) for layer in layers] + [T.merge(rng.choice(layers), rng.choice(layers))]
+    queries += [T.filter(function).merge(plain).without(name), T.without(name).merge(rng.choice(layers)).limit(3)]
+    queries += [T.merge(rng.choice(layers)).pluck(spec, "n"), T.merge(layers[4])[name], one.without(spec)]
+    queries += [T.without(spec), T.merge(rng.choice(layers)).merge(layers[4]), T.merge(plain).has_fields(spec)]
     queries += [zipped, zipped.pluck(spec, "id"), zipped.map(function), zipped.max("id")]
     queries += [one.update(layer, return_changes=changes) for layer in rng.sample(layers, 3)]
     queries += [r.expr([key, 0]).for_each(lambda id: T.get(id).update({"z": id}, return_changes=changes))]
     queries += [T.insert(literal(random_object(rng) | {"id": id}), conflict="update") for id in (key, 0)]
     queries += [one.update(rng.choice(layers)), T.update(rng.choice(layers)), T.get_all(1, index="n")["id"]]
     queries += [one.update(rng.choice(layers), return_changes=changes)["changes"]["new_val"].pluck(name), T]
+    queries += [T.filter(function).update(plain), one.delete(return_changes=changes), T.filter(function).delete(), T]
     feeds = [T.pluck("id", spec).changes(), T.map(function).changes(), T.changes(squash=True)]
     return queries, [*feeds, T.filter(function).pluck(name).changes()]
 
@@ -115,6 +120,11 @@ NARROW_QUERIES = {
     "do": ONE.do(lambda row: [row["body"]["lines"].count(), row["body"]["lines"].nth(3)]),
     "a scan": T.filter(lambda row: row["body"]["title"] == "x").map(lambda row: row["body"]["lines"][0]),
     "without in a scan": T.without("body"),
+    "merge in a scan": T.filter(r.row["n"] < 5).merge(lambda row: {"m": row["n"] + 1}).without("id"),
+    "merge before pluck": T.merge(lambda row: {"m": OTHER.get(row["id"])}).pluck("m", "n"),
+    "an update of a range": T.filter({"n": 0}).update({"n": 1}),
+    "a deletion": ONE.delete(return_changes=True),
+    "a deletion of a range": T.between(0, 5).delete(),
     "a subquery": r.range(100).map(lambda n: T.get(n % 2)["n"]).sum(),
     "a join": T.eq_join("id", OTHER).zip().pluck("n", "name"),
     "an update": ONE.update({"n": r.row["n"] + 1}),
