@@ -33,6 +33,7 @@ log = logging.getLogger("rewinddb.proxy")
 CHECK_INTERVAL_S: Final = 0.01  # a query can allocate 20 MB in this time
 LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
+RUNNABLE_QUERY_BYTES: Final = 4 << 20  # a scan begins with a few rows, and grows to a decoded chunk of this size
 MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
 
 # Modules are identified by their imported names, so that moving one cannot silently disable the guard.
@@ -108,7 +109,8 @@ class QueryGuard:
             if self._pool.run_s() >= LONG_STEP_S:
                 self._on_long_step(fiber.item)
         limit = min(self._memory.max_bytes, used + self._memory.container_spare_bytes())
-        self._pool.is_short_of_memory = used > limit - 2 * limit // HEADROOM_SHARE
+        expected = used + self._pool.run_queue_length * RUNNABLE_QUERY_BYTES
+        self._pool.is_short_of_memory = expected > limit - 2 * limit // HEADROOM_SHARE
         if used > max(limit, self._tolerated):
             if not self._waits_for_relief(used, limit):
                 self._free_memory(fiber, frame, used, limit)

@@ -156,9 +156,8 @@ def test_many_scans_wait_for_each_other_near_the_memory_limit(start, tmp_path):
     scan = T.map(lambda row: row["items"].sum("n")).sum()  # each holds a decoded chunk of 3 MB whenever it yields
     with closing(app_user.driver(server.port)) as driver, watching(server.pid) as peaks:
         responses = send_at_once(driver, [encode(scan)] * 500)
-    failures = [response for response in responses if response != b'{"t":1,"r":[468000]}']
-    assert len(failures) < 50 and all(b"memory limit" in response for response in failures)
-    assert peaks.server_bytes < 2.5 * LIMIT_BYTES  # those that have begun still grow; all at once would take 1.2 GB
+    assert set(responses) == {b'{"t":1,"r":[468000]}'}
+    assert peaks.server_bytes < LIMIT_BYTES  # all at once would take 1.2 GB
 
 
 def test_compiled_patterns_stay_within_the_memory_limit(start, tmp_path):
