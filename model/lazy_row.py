@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import lru_cache
-from itertools import compress
+from itertools import compress, repeat
 from math import inf
-from operator import ne
+from operator import contains, ne
 from sys import getsizeof
 from typing import Any, Final, TypedDict
 
@@ -26,6 +26,7 @@ from rewinddb.model.datum import dumps, loads
 from rewinddb.model.datum_types import PTYPE_KEY
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.index_function import Fields
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.undecodable import UNDECODABLE
 
 MIN_LAZY_BYTES: Final = 2 << 10  # a shorter row is decoded in a few microseconds
@@ -235,13 +236,14 @@ def _cached_members(text: bytes) -> Members:
     return LAZY_ROWS.get(text).members if len(text) >= MIN_LAZY_BYTES else _split_object(text)
 
 
-def split_rows(texts: Sequence[bytes]) -> list[Members] | None:
+def split_rows(texts: Sequence[bytes], pace: MaybeYield = never_yield) -> list[Members] | None:
     """Returns the members of each row, which must not be changed. None if a row is not a plain object."""
+    split = _cached_members if texts and len(texts[0]) >= MIN_LAZY_BYTES else _split_object
     try:
-        rows = list(map(_cached_members if texts and len(texts[0]) >= MIN_LAZY_BYTES else _split_object, texts))
+        rows = list(map(split, stepwise(texts, pace)))
     except UNDECODABLE:
         return None
-    return None if any(PTYPE_KEY in row for row in rows) else rows
+    return None if any(map(contains, rows, repeat(PTYPE_KEY))) else rows
 
 
 def decode_members(members: Members, names: Collection[str]) -> dict[str, Any]:

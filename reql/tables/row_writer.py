@@ -313,7 +313,6 @@ class RowWriter:
                 self._begin()
                 old_text = env.data.get_pending(self._table_id, key)
                 self._end_batch()
-                env.fibers.maybe_yield()
                 began_s = env.world.seconds()
                 if self._attempt(key, update, old_text, hook):
                     break

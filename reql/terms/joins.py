@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Set
-from itertools import chain, islice, starmap, takewhile
+from itertools import chain, islice, product, starmap, takewhile
 from typing import Any, Final, cast
 
 from rewinddb.model import order
@@ -11,6 +11,7 @@ from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
 from rewinddb.model.lazy_row import Members, decode_members, merged_text, split_rows
+from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.estimates import row_count
@@ -339,8 +340,7 @@ class EqJoin(Stream):
         if rows is None:
             return None
         names, matches = self._matches(env, each_or(self._func, rows, ABSENT))
-        found = {name: list(map(loads, texts)) for name, texts in matches.items()}
-        return [{"left": row, "right": right} for row, name in zip(rows, names, strict=True) for right in found[name]]
+        return _decoded_pairs(env, rows, names, matches)
 
     def _plan_reads(self) -> RowReads | None:
         """Returns what the steps after `zip` read, if a side has had large rows."""
@@ -355,9 +355,9 @@ class EqJoin(Stream):
         if lefts is None:
             return None
         names, matches = self._matches(env, self._keys_in(lefts))
-        pairs = self._split_pairs(split_rows(lefts), names, matches)
+        pairs = self._split_pairs(env, split_rows(lefts), names, matches)
         if pairs is None:
-            return _decoded_pairs(lefts, names, matches)
+            return _decoded_pairs(env, decode_all(lefts), names, matches)
         decoded: dict[tuple[int, frozenset[str]], Any] = {}  # a row may be in many pairs
 
         def part(row: Members, needed: Set[str]) -> Any:
@@ -374,17 +374,17 @@ class EqJoin(Stream):
         return out
 
     def _split_pairs(
-        self, lefts: list[Members] | None, names: list[Any], matches: dict[Any, list[bytes]]
+        self, env: Env, lefts: list[Members] | None, names: list[Any], matches: dict[Any, list[bytes]]
     ) -> list[tuple[Members, Members]] | None:
         """Returns the members of both rows of each pair, or None unless all rows are plain objects."""
         if lefts is None or not self.is_plain:
             return None
-        split = split_rows(list(chain.from_iterable(matches.values())))
+        split = split_rows(list(chain.from_iterable(matches.values())), env.pace)
         if split is None:
             return None
         rest = iter(split)
         rights = {name: list(islice(rest, len(texts))) for name, texts in matches.items()}
-        return [(left, right) for left, name in zip(lefts, names, strict=True) for right in rights[name]]
+        return _pairs(lefts, names, rights)
 
     def texts(self, env: Env) -> list[bytes] | None:
         operations = self.operations
@@ -396,11 +396,7 @@ class EqJoin(Stream):
         if operations:
             return self._zipped_texts(env, lefts)
         names, matches = self._matches(env, self._keys_in(lefts))
-        return [
-            b'{"left":%b,"right":%b}' % (left, right)
-            for left, name in zip(lefts, names, strict=True)
-            for right in matches[name]
-        ]
+        return [b'{"left":%b,"right":%b}' % pair for pair in stepwise(_pairs(lefts, names, matches), env.pace)]
 
     def _zipped_texts(self, env: Env, lefts: list[bytes]) -> list[bytes]:
         func = self._func
@@ -411,12 +407,13 @@ class EqJoin(Stream):
         else:
             keys = [loads(memoryview(row[field])) if field in row else ABSENT for row in rows]
         names, matches = self._matches(env, keys)
-        pairs = self._split_pairs(rows, names, matches)
+        pairs = self._split_pairs(env, rows, names, matches)
         if pairs is not None:
-            merged = list(takewhile(bool, starmap(merged_text, pairs)))
+            merged = list(takewhile(bool, starmap(merged_text, stepwise(pairs, env.pace))))
             if len(merged) == len(pairs):
                 return cast("list[bytes]", merged)
-        return [dumps(row) for row in self._operate(env, _decoded_pairs(lefts, names, matches), 0)]
+        zipped = self._operate(env, _decoded_pairs(env, decode_all(lefts), names, matches), 0)
+        return list(map(dumps, stepwise(zipped, env.pace)))
 
     def _next_left_rows(self, more: Callable[[Any], Any], env: Env) -> Any:
         """The next few rows of the left side."""
@@ -467,18 +464,21 @@ class EqJoin(Stream):
         """Applies `zip` to the most recent rows."""
         if not self.is_plain:
             return _zipped(env, rows)
-        return [merge_plain(row["left"], row["right"], env.pace) for row in rows]
+        return [merge_plain(row["left"], row["right"], env.pace) for row in stepwise(rows, env.pace)]
 
     def close(self) -> None:
         self.inner.close()
 
 
-def _decoded_pairs(lefts: list[bytes], names: list[Any], matches: dict[Any, list[bytes]]) -> Rows:
-    return [
-        {"left": loads(left), "right": loads(right)}
-        for left, name in zip(lefts, names, strict=True)
-        for right in matches[name]
-    ]
+def _pairs(lefts: list[Any], names: list[Any], rights: dict[Any, list[Any]]) -> list[tuple[Any, Any]]:
+    """Pairs each left row with the right rows of its key, of which an index may have any number."""
+    return list(chain.from_iterable(map(product, zip(lefts), map(rights.__getitem__, names))))
+
+
+def _decoded_pairs(env: Env, lefts: Rows, names: list[Any], matches: dict[Any, list[bytes]]) -> Rows:
+    pace = env.pace
+    found = {name: list(map(loads, stepwise(texts, pace))) for name, texts in matches.items()}
+    return [{"left": left, "right": right} for left, right in stepwise(_pairs(lefts, names, found), pace)]
 
 
 def _all_texts(env: Env, stream: Stream) -> list[bytes]:
