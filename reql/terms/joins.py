@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import chain, islice, product, starmap, takewhile
 from typing import Any, Final, cast
 
@@ -380,11 +380,7 @@ class EqJoin(Stream):
         if lefts is None or not self.is_plain:
             return None
         split = split_rows(list(chain.from_iterable(matches.values())), env.pace)
-        if split is None:
-            return None
-        rest = iter(split)
-        rights = {name: list(islice(rest, len(texts))) for name, texts in matches.items()}
-        return _pairs(lefts, names, rights)
+        return None if split is None else _pairs(lefts, names, _regrouped(split, matches))
 
     def texts(self, env: Env) -> list[bytes] | None:
         operations = self.operations
@@ -464,7 +460,8 @@ class EqJoin(Stream):
         """Applies `zip` to the most recent rows."""
         if not self.is_plain:
             return _zipped(env, rows)
-        return [merge_plain(row["left"], row["right"], env.pace) for row in stepwise(rows, env.pace)]
+        pace = env.pace
+        return [merge_plain(row["left"], row["right"], pace) for row in stepwise(rows, pace)]
 
     def close(self) -> None:
         self.inner.close()
@@ -475,10 +472,15 @@ def _pairs(lefts: list[Any], names: list[Any], rights: dict[Any, list[Any]]) -> 
     return list(chain.from_iterable(map(product, zip(lefts), map(rights.__getitem__, names))))
 
 
+def _regrouped(values: Iterable[Any], matches: dict[Any, list[bytes]]) -> dict[Any, list[Any]]:
+    """Groups one value for each text of `matches` by the same keys."""
+    rest = iter(values)
+    return {name: list(islice(rest, len(texts))) for name, texts in matches.items()}
+
+
 def _decoded_pairs(env: Env, lefts: Rows, names: list[Any], matches: dict[Any, list[bytes]]) -> Rows:
-    pace = env.pace
-    found = {name: list(map(loads, stepwise(texts, pace))) for name, texts in matches.items()}
-    return [{"left": left, "right": right} for left, right in stepwise(_pairs(lefts, names, found), pace)]
+    rights = _regrouped(map(loads, stepwise(list(chain.from_iterable(matches.values())), env.pace)), matches)
+    return [{"left": left, "right": right} for left, right in stepwise(_pairs(lefts, names, rights), env.pace)]
 
 
 def _all_texts(env: Env, stream: Stream) -> list[bytes]:

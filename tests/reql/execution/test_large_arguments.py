@@ -190,10 +190,10 @@ class Bench(SmallWorld):
 
     cpu_seconds = seconds
 
-    def longest_step(self, query, total):
+    def longest_step(self, query, total, **options):
         """Returns the most bytecodes without a yield, and where they were spent. An error takes its time as well."""
         fibers = self.fibers
-        body = ReQLEncoder().encode([1, query, {}]).encode()
+        body = ReQLEncoder().encode([1, query, options]).encode()
 
         def run():
             with suppress(ReqlError, Interrupted):

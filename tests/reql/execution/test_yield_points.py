@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 from rethinkdb import r
 
-from rewinddb.model import datum, json_size, order, pacing, printing
+from rewinddb.model import datum, json_size, lazy_row, order, pacing, printing
 from rewinddb.model.rethinkdb import rapidjson
 from rewinddb.proxy.memory_relief import overflow_largest
 from rewinddb.reql.geo import clip, edges, shapes
@@ -80,7 +80,7 @@ CALLS = {  # each returns a function of `pace`, and is not counted itself
     "nested paths": lambda: partial(pathspec.has_paths, WIDE, dict.fromkeys(WIDE, "n")),
     "many layers": lambda: with_env(objects.merge, *WIDE.values()),
     "pairs": lambda: with_env(types.object_from, iter(PAIRS)),
-    "many arguments": lambda: partial(may_be_slow_per_row, [Term.MAKE_ARRAY, [1] * SIZE]),
+    "many arguments": lambda: partial(may_be_slow_per_row, [int(Term.MAKE_ARRAY), [1] * SIZE]),
     "the search for a long array": lambda: partial(row_writer._has_long_array, PAIRS),
     "groups": lambda: partial(read_groups, Grouped({n: (n, n) for n in range(SIZE)})),
     "many edges beside one": lambda: partial(clip.have_crossing, SHORT_EDGES, FAR_EDGE),
@@ -90,6 +90,7 @@ CALLS = {  # each returns a function of `pace`, and is not counted itself
     "many holes": lambda: partial(shapes.Polygon, with_holes(500)),
     "their vertices": lambda: shapes.Polygon(with_holes(2000), pacing.never_yield).rings,
     "the edges of a long ring": lambda: shapes.Polygon([ring(3 * SIZE, 1)], pacing.never_yield).edges,
+    "the members of many rows": lambda: partial(lazy_row.split_rows, [b'{"pad":"%b"}' % (b"x" * 3000)] * 5000),
     "many queues": lambda: partial(overflow_largest, queues(), 10**9, 16, lambda: 0),
 }
 
@@ -144,8 +145,8 @@ def test_join_with_many_matches_yields(has_object):
     world.make_table("many", [{"id": n, "k": 1, "o": {} if has_object else 0} for n in range(SIZE // 2)])
     world.run(table.index_create("k"))
     joined = table.limit(3).eq_join("k", table, index="k")
-    for query in (joined.limit(1), joined.count(), joined.zip().limit(1), joined.zip().pluck("id").count()):
-        count, line = world.longest_step(query, math.inf)
+    for query in (joined.zip().pluck("id").count(), joined.count(), joined, joined.zip()):
+        count, line = world.longest_step(query, math.inf, max_batch_rows=1000)
         assert count < MAX_BYTECODES, line
 
 
