@@ -1,7 +1,6 @@
-"""Cost of finding and repairing an accident in a day of traffic: python -m benchmarks.busy_day.
+"""Cost of finding and repairing an accident in hours of traffic: python -m benchmarks.busy_day.
 
-The day and a tenth of it are really built (`busy_day_history`). An earlier release takes turns with this one on the
-shorter history, and its CPU time beyond the start of the command is scaled to the day.
+The history and a tenth of it are really built (`busy_day_history`), and are measured in turns.
 """
 
 from __future__ import annotations
@@ -9,46 +8,41 @@ from __future__ import annotations
 import os
 import shutil
 import tempfile
+import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from unittest import mock
 
 import click
-import msgspec
+import psutil
 from rethinkdb import r
 
 from benchmarks.busy_day_history import DEADLINE_S, build, wait_until_idle
 from benchmarks.recovery.round_trips import SlowVault
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import MB, cpu_seconds, run_timed
-from benchmarks.undo import with_peak_memory
-from integration.kit.releases import Release
 from integration.kit.vaults import SYSTEM
 from rewinddb.app.server_process import COMMAND, ServerProcess
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.checkpoints import (
     CHECKPOINTS_DIR,
-    FILTERS_DIR,
     RETAINED_LOG_DIR,
     list_checkpoints,
 )
 from rewinddb.backup.recovery.reading.history_source import HistorySource
-from rewinddb.backup.recovery.reading.local_filters import _read_frame
 from rewinddb.backup.vaults.format.access import VaultRef, access_for_url
-from rewinddb.backup.vaults.format.key_filters import FILTERS, QUERIES_SUFFIX
 from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.pipe import NullPipe
 
-BEFORE_SUMMARIES: Final = "62cc611e"  # release 0.7.0
+POLL_INTERVAL_S: Final = 0.02
 LATENCY_S: Final = 0.03
 TIMELINE: Final = "the first timeline"
 PAST_ROW: Final = "`at`, one row"
-START: Final = "writes --help"
 TASKS: Final = {  # the command, and a part of its right output
     "`writes`": ("writes --since {since} --limit 300", "100 changed"),
     "`writes --largest`": ("writes --since {since} --largest", "100 changed"),
@@ -61,20 +55,40 @@ TASKS: Final = {  # the command, and a part of its right output
     PAST_ROW: ("", "'total': 0"),
     "`undrop`": ("undrop test.coupons", "restore successful"),
 }
-UNSCALED: Final = (PAST_ROW,)
+
+
+def with_peak_memory(server: ServerProcess, work: Callable[[], Any]) -> tuple[Any, int]:
+    """Returns the result of `work` and the peak resident bytes of any of the server's children while it ran."""
+    stop, peak = threading.Event(), [0]
+
+    def watch() -> None:
+        while not stop.wait(POLL_INTERVAL_S):
+            for child in psutil.Process(server.pid).children(recursive=True):
+                try:
+                    peak[0] = max(peak[0], child.memory_info().rss)
+                except psutil.NoSuchProcess:
+                    continue  # it has exited
+
+    watcher = threading.Thread(target=watch)
+    watcher.start()
+    try:
+        return work(), peak[0]
+    finally:
+        stop.set()
+        watcher.join()
 
 
 class Subject:
     """A server on a copy of a history."""
 
-    def __init__(self, server: ServerProcess, command: Sequence[str], history: Path) -> None:
-        self._server, self._command = server, command
+    def __init__(self, server: ServerProcess, history: Path) -> None:
+        self._server = server
         self._since, self._until = map(format_time, _period(history))
         self._query = ""  # the bad one, as the timeline reports it
 
     def measure(self, task: str) -> tuple[float, int]:
         """Returns the CPU seconds of the command and the server, and the peak memory of a worker."""
-        words, expected = TASKS.get(task, (task, ""))
+        words, expected = TASKS[task]
         before = cpu_seconds(self._server)
         output, peak = with_peak_memory(self._server, partial(self._run, task, words))
         assert expected in output, output
@@ -84,7 +98,7 @@ class Subject:
     def _run(self, task: str, words: str) -> str:
         if words:
             arguments = words.format(since=self._since, query=self._query).split()
-            return run_timed(None, *self._command, *arguments, "-c", f"127.0.0.1:{self._server.port}")[1]
+            return run_timed(None, *COMMAND, *arguments, "-c", f"127.0.0.1:{self._server.port}")[1]
         with self._server.connect() as conn:
             if task == PAST_ROW:
                 return str(r.table("orders").get(1000).run(conn, at=f"index:{self._query}"))
@@ -96,7 +110,7 @@ class Subject:
 
 def _period(history: Path) -> tuple[int, int]:
     times = [one.time_ms for one in list_checkpoints(history / "data" / CHECKPOINTS_DIR)]
-    return min(times) + 120_000, max(times)
+    return min(times) + 5000, max(times)
 
 
 def _link_or_copy(source: str, destination: str) -> None:
@@ -105,13 +119,13 @@ def _link_or_copy(source: str, destination: str) -> None:
 
 
 @contextmanager
-def serving(history: Path, command: Sequence[str] = COMMAND) -> Iterator[Subject]:
+def serving(history: Path) -> Iterator[Subject]:
     with tempfile.TemporaryDirectory(dir=history.parent) as name:
         data = shutil.copytree(history / "data", Path(name, "data"), copy_function=_link_or_copy)
         flags = "--config", str(history / "settings.yaml"), "--readers", "0"
-        with ServerProcess(data, *flags, command=command, deadline_s=DEADLINE_S) as server:
+        with ServerProcess(data, *flags, deadline_s=DEADLINE_S) as server:
             wait_until_idle(server)
-            yield Subject(server, command, history)
+            yield Subject(server, history)
 
 
 def measure_vault(history: Path) -> Iterator[tuple[str, str]]:
@@ -130,30 +144,20 @@ def measure_vault(history: Path) -> Iterator[tuple[str, str]]:
             work()
         yield f"{label}, from the vault", f"{len(vault.starts_s)} requests, {time.monotonic() - began_s:.1f} s"
 
-    def size(pattern: str) -> int:
-        return sum(path.stat().st_size for path in history.glob(pattern))
 
-    summaries = size(f"vault/{FILTERS}/*{QUERIES_SUFFIX}")
-    yield "summaries ÷ archived log", f"{100 * summaries / size('vault/log/*'):.1f} %"
-    yield "local summaries ÷ WAL", f"{100 * _local_share(history / 'data' / CHECKPOINTS_DIR / FILTERS_DIR):.1f} %"
-
-
-def _local_share(folder: Path) -> float:
-    summaries = log = 0
-    for path in folder.glob("?" * 16):
-        with path.open("rb") as file:
-            first_index = int(path.name, 16)
-            while stored := _read_frame(file, first_index):
-                summaries += len(msgspec.msgpack.encode(stored.filter.summary))
-                log, first_index = log + stored.filter.size, stored.filter.last_index + 1
-    return summaries / log
+def measure_recovery(history: Path) -> float:
+    """Returns the CPU seconds of a restore from the vault, nearly all of which replay the log."""
+    with tempfile.TemporaryDirectory(dir=history.parent) as name:
+        options = "--vault", (history / "vault").as_uri(), "--to", "latest", "--data-dir", str(Path(name, "data"))
+        timing, output = run_timed(None, *COMMAND, "restore", *options)
+    assert "restore successful" in output, output
+    return timing.cpu_s
 
 
 @click.command()
-@click.option("--entries", default=8_640_000, help="Log entries of the day. Each needs 900 bytes of disk.")
+@click.option("--entries", default=8_640_000, help="Log entries of the longer history. Each needs 900 bytes of disk.")
 @click.option("--folder", type=click.Path(path_type=Path), help="Keeps the histories for later runs. [temporary]")
-@click.option("--earlier", metavar="PROGRAM", help="The `rewinddb` of release 0.7.0. [installed from git]")
-def main(entries: int, folder: Path | None, earlier: str | None) -> None:
+def main(entries: int, folder: Path | None) -> None:
     """Measures the search for an accident."""
     with tempfile.TemporaryDirectory() as name:
         short, long = (Path(folder or name, str(count)).absolute() for count in (entries // 10, entries))
@@ -161,16 +165,14 @@ def main(entries: int, folder: Path | None, earlier: str | None) -> None:
             if not history.exists():
                 build(history, int(history.name))
         sizes = f"{entries // 10:,} writes", f"{entries:,} writes"
-        old_command = [earlier] if earlier else Release(BEFORE_SUMMARIES).install()
-        with serving(short, old_command) as old, serving(short) as tenth, serving(long) as day:
-            print_columns("CPU seconds", f"0.7.0, {sizes[0]}", *sizes, "0.7.0, scaled ÷ now", "Worker's MB")
-            start_s, _ = old.measure(START)
-            for task, (words, _) in TASKS.items():
-                (old_s, _), (tenth_s, tenth_peak), (day_s, day_peak) = (one.measure(task) for one in (old, tenth, day))
-                ratio = "" if task in UNSCALED else (10 * old_s - 9 * start_s * bool(words)) / day_s
-                print_row(task, old_s, tenth_s, day_s, ratio, f"{tenth_peak / MB:.0f}, {day_peak / MB:.0f}")
+        with serving(short) as tenth, serving(long) as day:
+            print_columns("Task", *(f"{size}: CPU s" for size in sizes), "Worker's peak memory, MB")
+            for task in TASKS:
+                (tenth_s, _), (day_s, day_peak) = (one.measure(task) for one in (tenth, day))
+                print_row(task, tenth_s, day_s, round(day_peak / MB))
+        print_row("`restore --data-dir`, which replays all writes", measure_recovery(short), measure_recovery(long), "")
         click.echo()
-        print_columns("Vault and sizes", *sizes)
+        print_columns("Search", *sizes)
         for (label, of_tenth), (_, of_day) in zip(measure_vault(short), measure_vault(long), strict=True):
             print_row(label, of_tenth, of_day)
 

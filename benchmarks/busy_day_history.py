@@ -10,7 +10,6 @@ import random
 import time
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from functools import cache
 from itertools import islice
 from pathlib import Path
 from typing import Final
@@ -32,9 +31,6 @@ from rewinddb.model.effect import PUT_ROW, Effect, encode
 from rewinddb.model.effect_types import DeleteRow, DropTable
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, WritingQuery, catalog_mark
-from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms whose field names a text shows)
-from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.query_text import query_text
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
@@ -48,31 +44,11 @@ ROWS: Final = 10_000  # of each
 SEGMENT_ENTRIES: Final = 60_000  # about the most that are merged; a checkpoint follows every second segment
 ROW: Final = b'{"id":%d,"total":%d,"tax":%d,"note":"%s"}'
 NOTE_BYTES: Final = 140  # random, and twice as many in hex
-OPTIONAL_FIELDS: Final = (
-    "name",
-    "email",
-    "phone",
-    "avatar",
-    "bio",
-    "city",
-    "country",
-    "locale",
-    "timezone",
-    "birthday",
-    "company",
-    "website",
-    "newsletter",
-    "plan",
-    "theme",
-    "lastLogin",
-)
-ORM_ADDRESSES: Final = 500
-USER_IDS: Final = 10_000
 DEADLINE_S: Final = 3600
 
 
-def build(folder: Path, entries: int, *, is_orm: bool = False) -> None:
-    """Leaves `data`, `vault` and `settings.yaml` in a new directory. For `is_orm`, see `_orm_origin`."""
+def build(folder: Path, entries: int) -> None:
+    """Leaves `data`, `vault` and `settings.yaml` in a new directory."""
     folder.mkdir(parents=True)
     (folder / "settings.yaml").write_text("storage: {scrub_bytes_per_second: 0}\n")
     clock, url = OwnClock(folder, -entries / RATE - 600), (folder / "vault").as_uri()
@@ -89,7 +65,7 @@ def build(folder: Path, entries: int, *, is_orm: bool = False) -> None:
             SYSTEM.table("vaults").delete().run(conn)
             start_ms = int(r.now().to_epoch_time().run(conn) * 1000) + 60_000
         server.stop()
-    _append_traffic(folder / "data", OfflineVault(url), entries, start_ms, is_orm=is_orm)
+    _append_traffic(folder / "data", OfflineVault(url), entries, start_ms)
     with ServerProcess(folder / "data", "--config", str(folder / "settings.yaml"), deadline_s=DEADLINE_S) as server:
         wait_until_idle(server)
         server.stop()
@@ -106,11 +82,11 @@ def wait_until_idle(server: ServerProcess) -> None:
         assert server.is_running, server.output
 
 
-def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int, *, is_orm: bool) -> None:
+def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int) -> None:
     with closing(RocksEngine(data / "rows")) as engine, closing(LogStore(data / "log", engine.applied_index)) as log:
         tables = {table.name: table_id for table_id, table in Machine(engine).catalog.tables.items()}
         log_index, time_ms, archived = log.last_index(), start_ms, list_segments(vault)[-1].last_index
-        term, traffic = log.term(log_index), _traffic(tables, entries, start_ms, is_orm=is_orm)
+        term, traffic = log.term(log_index), _traffic(tables, entries, start_ms)
         unarchived = log.entries(archived + 1, log_index + 1, 1 << 30) if archived < log_index else []
         (data / CHECKPOINTS_DIR).mkdir(exist_ok=True)
         while True:
@@ -146,9 +122,7 @@ def _archive(vault: OfflineVault, entries: list[Entry]) -> None:
         vault.put(name, content)
 
 
-def _traffic(
-    tables: dict[str, int], entries: int, start_ms: int, *, is_orm: bool
-) -> Iterator[tuple[int, list[Effect]]]:
+def _traffic(tables: dict[str, int], entries: int, start_ms: int) -> Iterator[tuple[int, list[Effect]]]:
     """Yields the time and the effects of each entry. A faulty job writes ten times, and three accidents are at noon."""
     rng, keys, orders = random.Random(1), list(map(primary_key_bytes, range(ROWS))), tables["orders"]
 
@@ -178,26 +152,4 @@ def _traffic(
     for number in range(entries):
         time_ms += rng.expovariate(RATE / 1000)
         table_id, origin = origins[int(rng.random() * len(origins))]
-        if is_orm and table_id != orders:  # the rows of the accidents are written as often as on a tidy day
-            table_id, origin = tables[name := rng.choice(BUSY_TABLES[1:3])], mark("app", *_orm_origin(rng, name))
         yield int(time_ms), accidents.get(number) or [(*put(table_id, int(rng.random() * ROWS)), origin)]
-
-
-def _orm_origin(rng: random.Random, table: str) -> tuple[int, str]:
-    """Returns the host and the text of a save. Its connection is short, so it comes from any of many hosts.
-
-    A document of one table has each optional field half of the time. One of the other table is keyed by user IDs.
-    """
-    if table == BUSY_TABLES[1]:
-        present = rng.getrandbits(len(OPTIONAL_FIELDS)) or 1
-        fields = [field for bit, field in enumerate(OPTIONAL_FIELDS) if present >> bit & 1]
-    else:
-        fields = [f"u{rng.randrange(USER_IDS)}"]
-    return 100 + rng.randrange(ORM_ADDRESSES), _update_text(table, tuple(fields))
-
-
-@cache
-def _update_text(table: str, fields: tuple[str, ...]) -> str:
-    text = query_text([Term.UPDATE, [[Term.GET, [[Term.TABLE, [table]], 1]], dict.fromkeys(fields, 1)]])
-    assert fields[0] in text, text
-    return text

@@ -97,7 +97,7 @@ def convert(directory: Path, rows: int) -> tuple[Timing, int]:
 
 
 @click.command()
-@click.option("--megabytes", multiple=True, type=int, default=(200, 2000), help="Of rows; may be repeated.")
+@click.option("--megabytes", multiple=True, type=int, default=(50, 500), help="Of rows; may be repeated.")
 @click.option("--rounds", default=1, help="The fastest round of each method is shown.")
 def main(megabytes: tuple[int, ...], rounds: int) -> None:
     """Prints a line for each size."""

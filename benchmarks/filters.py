@@ -235,6 +235,15 @@ CASES: Final = (
     ),
     *OPTIONAL_CASES,
 )
+COMMON: Final = (
+    "5 rows by an object",
+    "50 rows of a range",
+    "`or` of 50",
+    "choice of two indexes",
+    "sorted page",
+    "`inner_join`",
+    "half by equality",
+)
 
 
 def _optional(number: Any, prime: int, fields: dict[str, Any]) -> Any:
@@ -307,9 +316,11 @@ def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) ->
 @click.option("--rows", "sizes", type=click.IntRange(5000), multiple=True, default=(10_000, 100_000), show_default=True)
 @click.option("--seconds", default=0.03, show_default=True, help="The duration of one measurement.")
 @click.option("--rounds", default=15, show_default=True)
+@click.option("--common", "is_common", is_flag=True, help="Measure only the cases that the manual shows.")
 @click.option("--only", "patterns", multiple=True, help="Measure only the cases whose names contain this text.")
-def main(sizes: tuple[int, ...], seconds: float, rounds: int, patterns: tuple[str, ...]) -> None:
+def main(sizes: tuple[int, ...], seconds: float, rounds: int, patterns: tuple[str, ...], *, is_common: bool) -> None:
     cases = [case for case in CASES if not patterns or any(pattern in case.name for pattern in patterns)]
+    cases = [case for case in cases if case.name in COMMON or not is_common]
     names = products()
     lines: list[list[str | float]] = [[case.name] for case in cases]
     for rows in sizes:

@@ -58,8 +58,8 @@ def summary(rows_of: Callable[[str], Rows]) -> str:
 
 
 def _busy_day(rows: Rows) -> str:
-    size, seconds = list(rows["`writes`"].items())[3]
-    return f"Finding a bad query among {size} takes {float(seconds):.1f} CPU seconds."
+    column, seconds = list(rows["`writes`"].items())[2]
+    return f"Finding a bad query among {column.partition(':')[0]} takes {float(seconds):.1f} CPU seconds."
 
 
 def _recovery(rows: Rows) -> str:

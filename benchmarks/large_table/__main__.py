@@ -1,21 +1,22 @@
 """The cost of tasks on a large table: python -m benchmarks.large_table [--rows N,N] [--only PART,PART] [--tables DIR].
 
 The table has rows of 400 bytes with random keys, two indexes and a unique one. It is built once for each size, and each
-part starts a server on a copy. The last column divides the figure for the largest table by that for the smallest.
+part starts a server on a copy.
 """
 
 from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable
+from itertools import groupby
 from pathlib import Path
 from typing import Final
 
 import click
 
-from benchmarks.large_table import bulk, limits, past, queries, repairs
+from benchmarks.large_table import bulk, memory, past, repairs
 from benchmarks.large_table.built_table import BuiltTable, build_table
-from benchmarks.tables import print_columns, print_row
+from benchmarks.tables import format_number, print_columns, print_row
 from integration import ROOT
 from rewinddb.app.server_process import COMMAND
 
@@ -27,10 +28,7 @@ PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     "undo": repairs.measure_undo,
     "erased": past.measure_after_erasure,
     "vault": past.measure_from_vault,
-    "memory": limits.measure_memory,
-    "deletion": limits.measure_deletion,
-    "member": limits.measure_new_member,
-    "queries": queries.measure_queries,
+    "memory": memory.measure_memory,
     "bulk": bulk.measure_bulk_work,
 }
 
@@ -45,8 +43,7 @@ PARTS: Final[dict[str, Callable[[BuiltTable], None]]] = {
     help="Keeps a data directory `table-N` for each size, for later runs. [build/large-tables]",
 )
 @click.option("--program", type=click.Path(exists=True), help="Measure another build's `rewinddb`.")
-@click.option("--baseline", type=click.Path(exists=True), help="Compare gets and inserts with this `rewinddb`.")
-def main(rows: str, only: str, tables: Path, program: str | None, baseline: str | None) -> None:
+def main(rows: str, only: str, tables: Path, program: str | None) -> None:
     selected = only.split(",")
     if unknown := set(selected) - set(PARTS):
         raise click.BadParameter(f"there is no part {min(unknown)!r}.", param_hint="--only")
@@ -57,7 +54,6 @@ def main(rows: str, only: str, tables: Path, program: str | None, baseline: str 
     for size in sorted(map(int, rows.split(","))):
         with tempfile.TemporaryDirectory(prefix=".run-", dir=tables) as work_dir:  # hard links need one file system
             table = BuiltTable(tables / f"table-{size}", size, Path(work_dir), [program] if program else COMMAND)
-            table.baseline = [baseline] if baseline else ()
             if not table.data_dir.exists() and selected != ["bulk"]:  # which loads its own
                 build_table(table)
             for part in selected:
@@ -67,11 +63,12 @@ def main(rows: str, only: str, tables: Path, program: str | None, baseline: str 
 
 
 def _print_figures(tables: list[BuiltTable]) -> None:
-    has_ratio = len(tables) > 1
-    print_columns("Task", *(f"{table.rows:,} rows" for table in tables), *["Ratio"] * has_ratio)
-    for label in tables[-1].figures:
-        figures = [table.figures[label] for table in tables]
-        print_row(label, *figures, *[figures[-1] / figures[0] if figures[0] else ""] * has_ratio)
+    """Prints a line for each task, with all its figures for one table in one cell."""
+    print_columns("Task", *(f"{table.rows:,} rows" for table in tables))
+    for task, labels in groupby(tables[-1].figures, lambda label: label.rpartition(", ")[0]):
+        units = {label: label.rpartition(", ")[2] for label in labels}
+        cells = ([f"{format_number(one.figures[label])} {unit}" for label, unit in units.items()] for one in tables)
+        print_row(task, *map(", ".join, cells))
 
 
 if __name__ == "__main__":

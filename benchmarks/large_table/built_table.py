@@ -35,7 +35,6 @@ class BuiltTable:
     rows: int
     work_dir: Path
     program: Sequence[str]
-    baseline: Sequence[str] = ()  # another build, for the parts that compare two
     figures: dict[str, float] = field(default_factory=dict)
 
     def report(self, label: str, figure: float) -> None:

@@ -46,7 +46,7 @@ class _RewindDB:
 
 
 class _RethinkDB:
-    name = "RethinkDB, "
+    name = " by RethinkDB"
 
     def __init__(self, table: BuiltTable) -> None:
         self._server = RethinkDB(table.work_dir / "rethinkdb", cache_mb=256)
@@ -102,8 +102,8 @@ def measure_bulk_work(table: BuiltTable) -> None:
         for name, step in steps.items():
             for server in servers:
                 step(table, server, meter := _Meter(server))
-                table.report(f"{name}, {server.name}seconds", meter.wall_s)
-                table.report(f"{name}, {server.name}CPU s", meter.cpu_s)
+                table.report(f"{name}{server.name}, s", meter.wall_s)
+                table.report(f"{name}{server.name}, CPU s", meter.cpu_s)
 
 
 def _run(server: _Server, query: Any) -> Any:

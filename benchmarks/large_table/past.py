@@ -54,4 +54,4 @@ def _measure_gets(table: BuiltTable, server: MeasuredServer, targets: list[str],
             assert ORDERS.get(KEY).run(server.conn, at=target, time_format="raw") == order(7)
         costs.append(cost)
     table.report(f"{task}, CPU ms", 1000 * statistics.median(cost.cpu_s for cost in costs))
-    table.report(f"{task}, MB of disk", max(cost.disk_mb for cost in costs))
+    table.report(f"{task}, MB of disk", round(max(cost.disk_mb for cost in costs)))

@@ -42,7 +42,9 @@ def measure_database_restore(table: BuiltTable) -> None:
             costs[selection].append(cost)
             assert settings.filter({"mode": "good"}).count().run(server.conn) == 1000
         check_orders(server.conn, range(table.rows))
-    for task, measured in zip(("a small table alone", "it with the unchanged large one"), costs.values(), strict=True):
+    for task, measured in zip(
+        ("a damaged table of 1,000 rows", "its database with the unchanged large table"), costs.values(), strict=True
+    ):
         cost = Cost(cpu_s=median(one.cpu_s for one in measured), disk_mb=max(one.disk_mb for one in measured))
         _report(table, f"restore of {task}", cost)
 
@@ -83,4 +85,4 @@ def measure_undo(table: BuiltTable) -> None:
 
 def _report(table: BuiltTable, task: str, cost: Cost) -> None:
     table.report(f"{task}, CPU s", cost.cpu_s)
-    table.report(f"{task}, MB of disk", cost.disk_mb)
+    table.report(f"{task}, MB of disk", round(cost.disk_mb))

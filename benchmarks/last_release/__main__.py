@@ -1,7 +1,8 @@
 """Results and CPU time beside the last release: python -m benchmarks.last_release [--rows N,N] [--seed N].
 
 Both builds get the same generated rows, and take turns at each task of `tasks.py` while an application writes to
-another table. A different result makes the exit code 1. Each task runs once, so ratios up to about 1.3 are noise.
+another table. A different result, or a different report of health after it, makes the exit code 1. Each task runs
+once, so ratios up to about 1.3 are noise.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ import click
 from rethinkdb import r
 
 from benchmarks.large_table.built_table import BuiltTable
+from benchmarks.large_table.measured_server import MeasuredServer
 from benchmarks.last_release.tasks import run_tasks
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import cpu_seconds
@@ -31,6 +33,13 @@ def main(rows: str, seed: int) -> None:
     print_columns("Task", "Rows", "Last release, CPU s", "This build, CPU s", "Ratio")
     differences = [difference for size in rows.split(",") for difference in _compare(int(size), seed)]
     sys.exit("\n".join(differences) or None)
+
+
+def _reports(server: MeasuredServer) -> object:
+    """What a server tells its operator: the types of its issues, and the state of its member."""
+    system = r.db("rethinkdb")
+    issues = system.table("current_issues").pluck("type", "critical").distinct()
+    return r.expr([issues, system.table("members")["health"].coerce_to("array")]).run(server.conn)
 
 
 def _compare(rows: int, seed: int) -> list[str]:
@@ -53,7 +62,7 @@ def _compare(rows: int, seed: int) -> list[str]:
                     server.wait_for_compactions()
                     costs.append(cpu_seconds(server.process) - began_s)
                 name, result = task
-                results.append(result)
+                results.append((_reports(server), result))
             print_row(name, rows, *costs, costs[1] / costs[0])
             if results[0] != results[1]:
                 differences.append(f"{name}, {rows:,} rows:\n  was {results[0]!r:.1000}\n  is  {results[1]!r:.1000}")

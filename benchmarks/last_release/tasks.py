@@ -11,8 +11,10 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from rethinkdb import r
+from rethinkdb.net import Cursor
 
 from benchmarks.branches import create_branch
+from benchmarks.documents import invoice
 from benchmarks.large_table.measured_server import MeasuredServer
 from benchmarks.large_table.orders import INDEXES, ORDERS, as_term, order
 
@@ -20,6 +22,7 @@ Tasks = Iterator[tuple[str, object]]
 
 NAME: Final = "test.orders"
 BATCH_ROWS: Final = 1000
+DOCUMENTS: Final = 1000
 POLL_S: Final = 0.2
 OPTIONAL_FIELDS: Final = ("coupon", "gift", "phone", "rating", "source", "tags")
 ODD_VALUES: Final = (None, 0, "", "view", "ü", [1, None], {"a": {}})
@@ -30,6 +33,7 @@ def run_tasks(server: MeasuredServer, rows: int, seed: int) -> Tasks:
     keys = [order(number)["id"] for number in rng.sample(range(rows), min(rows, 500))]
     yield from _load(server, rows, rng)
     yield from _traffic(server, keys, rng)
+    yield from _documents(server, rng)
     yield from _accident(server, keys)
     yield from _copies(server, keys)
     yield from _deletions(server, keys)
@@ -74,6 +78,32 @@ def _traffic(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tas
     yield "sort", ORDERS.order_by("note").pluck("id").nth(-1).run(conn, array_limit=1 << 30)
 
 
+def _documents(server: MeasuredServer, rng: random.Random) -> Tasks:
+    conn, table = server.conn, r.table("documents")
+    r.table_create("documents").run(conn)
+    table.index_create("team").run(conn)
+    rows = [{"id": key, "team": key % 7, **invoice(rng), **_optional(rng)} for key in range(DOCUMENTS)]
+    ordered, one = table.order_by(index="id"), table.get(1)
+    for name, query in {
+        "insert of large rows": table.insert(as_term(rows)),
+        "the same insert again": table.insert(as_term(rows)),
+        "fields of large rows": r.range(DOCUMENTS).map(lambda key: table.get(key).pluck("team", "coupon")),
+        "paths in large rows": ordered.map(lambda row: [row["lines"][3], row["gift"].default(None)]),
+        "`merge` and `without`": ordered.merge(lambda row: {"next": row["team"] + 1}).without("tags"),
+        "join with many matches": ordered.limit(20).eq_join("team", table, index="team").zip().sum("id"),
+        "`to_json_string`": one["lines"].map(lambda line: line["cents"] / 7).to_json_string(),
+        "set terms": ordered.map(lambda row: row["lines"]["units"].set_difference([1]).contains(2)),
+        "`match` and `upcase`": ordered.map(lambda row: row["lines"][0]["label"].upcase().match(r"\pL{2,40}")),
+        "update of large rows": table.update({"team": r.row["team"] + 1, "gift": {"a": 1}}),
+        "its changes": one.update({"rating": r.literal()}, return_changes="always"),
+        "deletion of large rows": table.filter({"team": 2}).delete(),
+        "large rows that are left": ordered,
+    }.items():
+        table.index_wait().run(conn)
+        result = query.run(conn)
+        yield name, list(result) if isinstance(result, Cursor) else result
+
+
 def _accident(server: MeasuredServer, keys: list[str]) -> Tasks:
     conn, command, before = server.conn, server.command, server.now()
     [heartbeat] = ORDERS.get(keys[0]).changes(heartbeat=60).limit(1).run(conn)
@@ -93,6 +123,9 @@ def _accident(server: MeasuredServer, keys: list[str]) -> Tasks:
     yield _digest(server)
     yield "`restore --replace`", _counts(command("restore", "--to", before, "-i", NAME, "--replace"))
     yield _digest(server)
+    unchanged = "restore", "--to", server.now(), "-i", "test.documents", "--replace"
+    yield "`restore --replace` of an unchanged table", _counts(command(*unchanged))["state"]
+    yield _digest(server, r.table("documents"))
 
 
 def _past_reads(server: MeasuredServer, keys: list[str], target: str, when: str) -> Tasks:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import threading
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,7 +17,7 @@ from rethinkdb import r
 from benchmarks import app_user
 from benchmarks.timing import MB, Timing, cpu_seconds, rewinddb
 from integration.kit.raw_driver import encode
-from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import ServerProcess
 
 DB: Final = r.db("bench")
 ROWS: Final = DB.table("rows")
@@ -82,9 +82,9 @@ class LoadedServer:
 
 
 @contextmanager
-def loaded_server(work_dir: Path, size_mb: int, program: Sequence[str] = COMMAND) -> Iterator[LoadedServer]:
+def loaded_server(work_dir: Path, size_mb: int) -> Iterator[LoadedServer]:
     """Starts and loads a server, and reports the load's rate and archive lag."""
-    with ServerProcess(work_dir / "data", command=program) as server:
+    with ServerProcess(work_dir / "data") as server:
         loaded = LoadedServer(server, work_dir, size_mb)
         loaded.command("vault", "add", "main", loaded.vault_uri)
         loaded.run(r.db_create("bench"))

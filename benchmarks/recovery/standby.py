@@ -6,7 +6,6 @@ import json
 import random
 import threading
 import time
-from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
@@ -51,9 +50,7 @@ def measure(loaded: LoadedServer) -> None:
     loaded.report("of that, without writes", f"{pause_s:.2f} s")
 
 
-def switch_over(
-    loaded: LoadedServer, old: ServerProcess, url: str, program: Sequence[str] = COMMAND
-) -> tuple[ServerProcess, float, float]:
+def switch_over(loaded: LoadedServer, old: ServerProcess, url: str) -> tuple[ServerProcess, float, float]:
     """One client writes without a pause, and moves to a new standby when it is refused.
 
     Returns that server, the seconds from `demote` to its first write, and the seconds without writes.
@@ -70,13 +67,13 @@ def switch_over(
                 ROWS.get(0).update({"n": len(written_s) + 1}).run(conn)
                 written_s.append(time.monotonic())
 
-    standby = ServerProcess(directory, "--bootstrap-vault", url, "--standby", command=program)
+    standby = ServerProcess(directory, "--bootstrap-vault", url, "--standby")
     _wait_for(loaded.cleanup.enter_context(standby), archived_index)
     (writer := threading.Thread(target=write)).start()
     time.sleep(2)
     start_s = time.monotonic()
-    run_timed(None, *program, "demote", "-c", f"127.0.0.1:{old.port}", "--json")
-    _, result = run_timed(None, *program, "standby", "promote", "--data-dir", str(directory), "--json")
+    run_timed(None, *COMMAND, "demote", "-c", f"127.0.0.1:{old.port}", "--json")
+    _, result = run_timed(None, *COMMAND, "standby", "promote", "--data-dir", str(directory), "--json")
     standby.wait_until_promoted()
     with standby.connect() as conn:
         assert ROWS.insert({"owner": -2}).run(conn)["inserted"] == 1

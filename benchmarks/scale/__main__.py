@@ -8,17 +8,12 @@ from __future__ import annotations
 import click
 
 from benchmarks.scale.chat import chat
-from benchmarks.scale.cluster import cluster
 from benchmarks.scale.disk import disk
 from benchmarks.scale.feeds import feeds
 from benchmarks.scale.large_query import large_query
-from benchmarks.scale.stalled import stalled
-from benchmarks.scale.subscribers import subscribers
 
 
-@click.group(
-    commands=[large_query, disk, feeds, subscribers, stalled, cluster, chat], invoke_without_command=True, help=__doc__
-)
+@click.group(commands=[large_query, disk, feeds, chat], invoke_without_command=True, help=__doc__)
 @click.pass_context
 def main(context: click.Context) -> None:
     if context.invoked_subcommand is None:
