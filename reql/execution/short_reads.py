@@ -6,6 +6,7 @@ such queries have no side effects. One that misses the cache waits for the disk,
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
@@ -15,7 +16,7 @@ from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.scan_pause import give_up, with_pause
 from rewinddb.reql.context.deferred_reads import read_after
 from rewinddb.reql.context.env import Env, World
-from rewinddb.reql.context.no_fibers import NoFiber
+from rewinddb.reql.context.no_fibers import MAX_ROW_S, NoFiber
 from rewinddb.reql.context.prefetch import NeedsDisk
 from rewinddb.reql.context.query_stats import Call, Entry, rows_in
 from rewinddb.reql.context.responses import DeferredRead, QueryAborted
@@ -40,6 +41,24 @@ MAX_RESULT_BYTES: Final = 1 << 20
 
 class NeedsFiber(BaseException):
     """The query is too long for the fast path. A BaseException, so that query error handlers do not catch it."""
+
+
+class _Limits(NoFiber):
+    """Also limits the time from the first yield point, since a few of them may span 200 reads of a large field."""
+
+    _error = NeedsFiber
+    _until_s = 0.0
+    yields_left = MAX_YIELDS
+
+    def __init__(self, cpu_seconds: Callable[[], float]) -> None:
+        self._cpu_seconds = cpu_seconds
+
+    def maybe_yield(self) -> None:
+        self.yields_left -= 1
+        now_s = self._cpu_seconds()
+        self._until_s = self._until_s or now_s + MAX_ROW_S
+        if self.yields_left < 0 or now_s > self._until_s:
+            raise NeedsFiber
 
 
 def tables_if_short(root: Node) -> list[Node] | None:
@@ -85,7 +104,7 @@ def read_inline(
 
     `tables` comes from `tables_if_short`. Raises NeedsFiber if the shape should not be tried again.
     """
-    env = Env(world, NoFiber(NeedsFiber, MAX_YIELDS), user, slot_count)
+    env = Env(world, _Limits(world.cpu_seconds), user, slot_count)
     env.params = parameters
     env.read_prepared = True
     env.checks_text_size = checks_text_size
@@ -138,7 +157,7 @@ def _run(
 
 
 def _run_again(root: Node, tables: list[Node], env: Env, call: Call, wait_count: int) -> bytes | DeferredRead | None:
-    env.fibers = NoFiber(NeedsFiber, MAX_YIELDS)
+    env.fibers = _Limits(env.world.cpu_seconds)
     try:
         return _run(root, tables, env, call, None, wait_count)
     except NeedsFiber:

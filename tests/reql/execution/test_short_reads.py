@@ -106,3 +106,15 @@ def test_rows_are_counted_once(world: Any, table: Any, name: str) -> None:
             outcome(world, query(1))
         read.append(traffic.read - before)
     assert read == [read[0]] * 3
+
+
+@pytest.mark.parametrize(("row_s", "is_inline"), [(1e-6, True), (5e-4, False)])
+def test_falls_back_if_few_rows_take_long(
+    world: Any, table: Any, monkeypatch: Any, row_s: float, is_inline: bool
+) -> None:
+    table("t", [{"id": n, "l": [1]} for n in range(200)])
+    traffic = world.traffic(world.data.catalog.databases["test"].tables["t"].table_id)
+    monkeypatch.setattr(world, "cpu_seconds", lambda: traffic.read * row_s)
+    query = T.between(0, 200).filter(lambda row: T.get(0)["l"].contains(row["id"])).count()
+    world.start(query)
+    assert world.evaluator.try_inline(body_of(query), world.context("admin")) == (b"1" if is_inline else None)
