@@ -15,6 +15,7 @@ from typing import Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.errors import StorageDamaged
 from rewinddb.model.scan_pause import LongScan, give_up, with_pause
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage.engine import Reader, StoredFile
@@ -174,10 +175,10 @@ def _read(reader: Reader, low: bytes, high: bytes, max_rows: int, max_bytes: int
 def _quick_chunk(
     reader: Reader, low: bytes, high: bytes, limit: int, reverse: bool = False
 ) -> tuple[list[bytes], list[bytes]]:
-    """Returns nothing where many rows have been deleted."""
+    """Returns nothing where many rows have been deleted, or for a damaged block, which the engine has then reported."""
     try:
         return with_pause(give_up, reader.scan_chunk, low, high, limit, reverse)
-    except LongScan:
+    except (LongScan, StorageDamaged):
         return [], []
 
 

@@ -1,14 +1,16 @@
 """The shares of tables follow their bytes in the engine's files, not their row counts."""
 
+from contextlib import closing
 from random import Random
 
 import pytest
 
 from rewinddb.model.catalog import Catalog, Index, Table
+from rewinddb.storage import rocks_errors
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import sindex_prefix, table_prefix
 from rewinddb.storage.rocks import RocksEngine
-from rewinddb.storage.table_sizes import MAX_AGE_S, TableSizes, estimate_row_bytes
+from rewinddb.storage.table_sizes import MAX_AGE_S, TableSizes, estimate_live_bytes, estimate_row_bytes
 
 
 class Tables:
@@ -101,3 +103,18 @@ def test_queue_with_one_end_deleted(tables, deleted):
     tables.counts[1] = 5_000
     assert tables.shares() == pytest.approx({1: 0.5, 2: 0.5}, abs=0.1)
     assert estimate_row_bytes(tables.engine, 1, 100_000) == pytest.approx(2_500_000, rel=0.25)
+
+
+def test_damaged_block_is_reported_and_left_out_of_an_estimate(tmp_path, monkeypatch):
+    """An error would keep the release of a damaged kept table, and so its repair, from ever happening."""
+    with closing(RocksEngine(tmp_path / "rows")) as engine:
+        Tables(engine).add(1, [200] * 3000)
+        engine.flush()
+    [file] = (tmp_path / "rows").glob("*.sst")
+    content = bytearray(file.read_bytes())
+    content[len(content) // 2] ^= 1
+    file.write_bytes(content)
+    monkeypatch.setattr(rocks_errors.SUSPICIONS, "report", (reported := []).append)
+    with closing(RocksEngine(tmp_path / "rows")) as engine:
+        assert estimate_live_bytes(engine, {table_prefix(1): 3000}) == pytest.approx(600_000, rel=0.1)
+    assert len(reported) == 1
