@@ -8,6 +8,7 @@
     standby/                                    replaying a vault until a promotion
     initial_data, storage_files                 preparing the data directory
     worker, reader                              entry points of worker and reader processes
+    parent_process                              the request and the end of a job of a starting server
     branch_server, branch_preload, inherited    the process that serves a branch
     point_in_time_server                        a read-only server of a past state
     server_process                              a server as a subprocess, for the demo and tests

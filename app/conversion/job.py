@@ -8,10 +8,7 @@ It is the leader of its own process group, which it ends when its parent closes 
 
 from __future__ import annotations
 
-import os
-import signal
 import sys
-import threading
 import time
 from contextlib import closing
 from pathlib import Path
@@ -19,6 +16,7 @@ from typing import Final
 
 import msgspec
 
+from rewinddb.app.parent_process import request_of_parent
 from rewinddb.conf.settings import CONVERTED_DIR, Backup, Bootstrap
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import FolderInUse, RewindError
@@ -36,11 +34,6 @@ class Message(msgspec.Struct, frozen=True):
 def _send(message: Message) -> None:
     sys.stdout.buffer.write(msgspec.json.encode(message) + b"\n")
     sys.stdout.buffer.flush()
-
-
-def _exit_with_parent() -> None:
-    os.read(0, 1)
-    os.killpg(0, signal.SIGKILL)  # includes the worker processes
 
 
 def _restore(directory: Path, settings: Bootstrap, backup: Backup) -> bool:
@@ -100,8 +93,7 @@ def _printable(text: str) -> str:
 
 def main() -> int:
     directory = Path(sys.argv[1])
-    bootstrap, backup = msgspec.json.decode(sys.stdin.buffer.readline(), type=tuple[Bootstrap, Backup])
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    bootstrap, backup = msgspec.json.decode(request_of_parent(), type=tuple[Bootstrap, Backup])
     try:
         if not (bootstrap.vault and _restore(directory, bootstrap, backup)):
             _convert(directory)

@@ -7,11 +7,8 @@ creates the staging directory.
 
 from __future__ import annotations
 
-import os
 import shlex
-import signal
 import sys
-import threading
 import time
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
@@ -25,6 +22,7 @@ from rewinddb.app.new_cluster.live_cluster import ClusterAlive, Sighting
 from rewinddb.app.new_cluster.separation import successor_effects
 from rewinddb.app.new_cluster.stale_vault import check_not_stale
 from rewinddb.app.new_cluster.successor_vault import adopt_vault
+from rewinddb.app.parent_process import request_of_parent
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, retry_with_older_image
 from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
@@ -173,16 +171,8 @@ def _progress(say: Callable[[str], None]) -> Callable[[str, int, int], None]:
     return report
 
 
-def _exit_with_parent() -> None:
-    os.read(0, 1)
-    os.killpg(0, signal.SIGKILL)  # includes the worker processes
-
-
 def receive_request() -> BootstrapRequest:
-    """Also makes this process exit with its parent. It must be the leader of its own process group."""
-    request = msgspec.json.decode(sys.stdin.buffer.readline(), type=BootstrapRequest)
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
-    return request
+    return msgspec.json.decode(request_of_parent(), type=BootstrapRequest)
 
 
 def main() -> int:

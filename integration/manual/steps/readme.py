@@ -9,6 +9,7 @@ guide.replace("undo 6", f"undo {guide.last_query_id()}")
 
 # %% RewindDB: after block 2
 assert r.table("users").filter({"plan": "pro"}).count().run(conn) == 500
+r.table_drop("users").run(conn)  # the example is about the reader's own table, and later pages create this one
 
 # %% First steps: after block 3
 assert "has a base backup of the whole server: ok" in guide.sh("rewinddb vault check local")
