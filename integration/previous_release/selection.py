@@ -44,6 +44,7 @@ LEFT_OUT = {
 }
 """The tests that cannot judge this build, by reason. A different answer of this build is never a reason."""
 
+SOURCES = ("rewinddb", "rethinkdb")
 EXPECTED_FAILURES = {
     "backup/test_erasure.py::test_no_reader_of_the_past_returns_erased_row": (
         "A restore replaced an unchanged table with a copy."
@@ -52,8 +53,9 @@ EXPECTED_FAILURES = {
         "An upsert and a plain insert had the same text."
     ),
     "cli/test_dump_commands.py::test_invalid_options[arguments4]": "`--as NAME` was a usage error.",
-    "migration/test_way_back.py::test_way_back_keeps_everything_or_names_it[rewinddb]": (
-        "A restore into another server described a replaced index as an added one."
+    **dict.fromkeys(
+        (f"migration/test_way_back.py::test_way_back_keeps_everything_or_names_it[{kind}]" for kind in SOURCES),
+        "A restore into another server described a replaced index as an added one.",
     ),
 }
 """The tests that expect a wrong result, each with that result. They may pass by chance."""
