@@ -83,9 +83,9 @@ def clients():
         client.close()
 
 
-def fetch(client, method, url, **options):
+def fetch(client, method, url, user="admin", **options):
     """Runs a request in a fiber, and returns a Deferred of its response."""
-    env = SimpleNamespace(fibers=FiberPool(reactor), user="admin")
+    env = SimpleNamespace(fibers=FiberPool(reactor), user=user)
     return env.fibers.run_task(lambda: client.fetch(env, HttpRequest(method, url, **options)))
 
 
@@ -179,6 +179,20 @@ async def test_timeout_and_cancellation(clients, site):
     env.fibers.run(lambda _: client.fetch(env, request), item, lambda *outcome: ended.callback(outcome))
     env.fibers.interrupt(item, "killed")
     assert isinstance((await ended)[2], Interrupted)
+
+
+@pytest.mark.slow
+async def test_one_user_cannot_occupy_all_threads(clients, site):
+    client, env = clients(), SimpleNamespace(fibers=FiberPool(reactor), user="greedy")
+    items = [SimpleNamespace() for _ in range(16)]
+    for item in items:
+        env.fibers.run(lambda _: client.fetch(env, HttpRequest("GET", f"{site}/slow")), item, lambda *outcome: None)
+    for user in ("other", "admin"):
+        assert (await fetch(client, "GET", site, user)).status == 200
+    with pytest.raises(HttpFailure, match="timed out"):
+        await fetch(client, "GET", site, "greedy", timeout_ms=300)
+    for item in items:
+        env.fibers.interrupt(item, "killed")
 
 
 async def test_private_addresses_are_blocked(clients, site):
