@@ -15,6 +15,30 @@ from integration.kit.vaults import add_vault
 from tests.backup.sftp_server import PASSWORD
 
 EXTRAS = ("s3", "sftp", "gcs", "azure")
+# The second thread decodes an order while the first one still resolves the annotation of its item.
+FIRST_DECODING_IN_TWO_THREADS = """
+import threading, time, msgspec
+
+is_resolving = threading.Event()
+
+def slow_int():
+    is_resolving.set()
+    time.sleep(0.3)
+    return int
+
+class Item(msgspec.Struct):
+    count: "slow_int()"
+
+class Order(msgspec.Struct):
+    item: Item
+
+def decode():
+    print(msgspec.msgpack.decode(msgspec.msgpack.encode(Order(Item(7))), type=Order).item.count, end="")
+
+threading.Thread(target=decode).start()
+is_resolving.wait()
+decode()
+"""
 
 
 def lowest_versions():
@@ -72,3 +96,9 @@ def test_vault_works_with_the_lowest_versions(request, start, lowest, tmp_path, 
 @pytest.mark.timeout(600)  # libraries are fetched
 def test_lowest_versions_back_up_and_restore(lowest, tmp_path):
     check_backup_and_restore(lowest, tmp_path)
+
+
+@pytest.mark.timeout(600)  # libraries are fetched
+def test_lowest_versions_decode_a_new_type_in_two_threads(lowest, tmp_path):
+    """The threads that read a vault in parallel can meet a type for the first time together."""
+    assert run(lowest / "python", "-c", FIRST_DECODING_IN_TWO_THREADS, cwd=tmp_path) == "77"
