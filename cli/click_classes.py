@@ -10,7 +10,7 @@ import math
 import os.path
 import re
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import click
 
@@ -87,10 +87,13 @@ class SectionedCommand(click.Command):
         try:
             return super().parse_args(ctx, [*self._tables_as_arguments(ctx, args), *args])
         except click.NoSuchOption as error:
-            options = [param for param in self.get_params(ctx) if isinstance(param, click.Option) and not param.hidden]
-            option = error.option_name
-            hint = option_hint(_path(ctx), option, [name for param in options for name in param.opts])
-            ctx.fail(f"No such option '{option}'. {hint}".rstrip() + usage_examples(_path(ctx)))
+            hint = _option_hint(ctx, error.option_name)
+            message = f"No such option '{error.option_name}'. {hint}".rstrip() + usage_examples(_path(ctx))
+            if hint:
+                ctx.fail(message)
+            formatter = ctx.make_formatter()
+            write_option_sections(self, ctx, formatter, only=OWN_OPTIONS)
+            ctx.fail(f"{message}\n\n{formatter.getvalue()}".rstrip())
         except click.UsageError as error:
             ctx.fail(error.format_message() + usage_examples(_path(ctx)))
 
@@ -114,6 +117,14 @@ class SectionedGroup(click.Group):
 
     command_class = SectionedCommand
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if hint := _option_hint(ctx, error.option_name):
+                ctx.fail(f"No such option '{error.option_name}'. {hint}")
+            self._fail_with_commands(ctx, f"No such option '{error.option_name}'. Give a command before its options.")
+
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """Writes the options, then the subcommands."""
         write_option_sections(self, ctx, formatter)
@@ -131,13 +142,20 @@ class SectionedGroup(click.Group):
         """Resolves a subcommand, or fails with a usage error that has a hint or lists the subcommands."""
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
-            path = _path(ctx)
-            if hint := command_hint(path, args, self.list_commands(ctx)):
+            if hint := command_hint(_path(ctx), args, self.list_commands(ctx)):
                 ctx.fail(f"No such command '{name}'. {hint}")
-            formatter = ctx.make_formatter()
-            self.format_commands(ctx, formatter)
-            ctx.fail(f"No such command '{name}'.{usage_examples(path)}\n\n{formatter.getvalue().rstrip()}")
+            self._fail_with_commands(ctx, f"No such command '{name}'.")
         return super().resolve_command(ctx, args)
+
+    def _fail_with_commands(self, ctx: click.Context, message: str) -> NoReturn:
+        formatter = ctx.make_formatter()
+        self.format_commands(ctx, formatter)
+        ctx.fail(f"{message}{usage_examples(_path(ctx))}\n\n{formatter.getvalue().rstrip()}")
+
+
+def _option_hint(ctx: click.Context, unknown: str) -> str:
+    options = [param for param in ctx.command.get_params(ctx) if isinstance(param, click.Option) and not param.hidden]
+    return option_hint(_path(ctx), unknown, [name for param in options for name in param.opts])
 
 
 def _path(ctx: click.Context) -> str:
@@ -145,8 +163,10 @@ def _path(ctx: click.Context) -> str:
     return "" if ctx.parent is None else f"{_path(ctx.parent)} {ctx.info_name}".strip()
 
 
-def write_option_sections(command: click.Command, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-    """Writes a command's options section by section, with their help texts in one column."""
+def write_option_sections(
+    command: click.Command, ctx: click.Context, formatter: click.HelpFormatter, only: str | None = None
+) -> None:
+    """Writes a command's options section by section, or `only` one section, with their help texts in one column."""
     sections: dict[str, list[tuple[str, str]]] = {section: [] for section in SECTIONS}
     for flag in command.get_params(ctx):
         record = flag.get_help_record(ctx) if isinstance(flag, click.Option) else None
@@ -159,7 +179,7 @@ def write_option_sections(command: click.Command, ctx: click.Context, formatter:
     widths = [len(name) for rows in sections.values() for name, _ in rows]
     widest = max((width for width in widths if width <= _MAX_NAME_WIDTH), default=0)
     for section, rows in sections.items():
-        if rows:
+        if rows and only in (None, section):
             with formatter.section(section):
                 formatter.write_dl([(name.ljust(widest), text) for name, text in rows], col_max=widest)
 

@@ -45,7 +45,7 @@ SECTIONS: dict[str, dict[str, Subcommand]] = {
         "version": Subcommand("main", "version", "Print the version."),
     },
     "Queries": {
-        "query": Subcommand("querying.query", "query", "Run one query, as to list, create or read tables."),
+        "query": Subcommand("querying.query", "query", "Run one query: list, describe or read databases and tables."),
         "shell": Subcommand("querying.query", "shell", "Run queries interactively."),
         "queries": Subcommand("queries", "queries", "Show statistics for each shape of query."),
     },

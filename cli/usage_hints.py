@@ -1,7 +1,7 @@
 """What a usage error suggests: a word that has only one meaning here, or a close misspelling.
 
-A wrong hint is worse than none, so a word that could mean two things is not listed, and gets the list of commands.
-Commands are named by their path below `rewinddb`, such as `branch create`.
+A wrong hint is worse than none, so a word that could mean two things is not listed, and gets the list of commands or
+options. Commands are named by their path below `rewinddb`, such as `branch create`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _OPTION_SYNONYMS: Final = (
     ("--since", "--from", "--after", "--start"),
     ("--until", "--to", "--before", "--end"),
     ("--at", "--to", "--time", "--as-of"),
-    ("--file", "--directory", "--output", "--out", "-o"),
+    ("--file", "--output", "--out", "-o"),
     ("--key", "--row"),
     ("--by", "--who", "--author"),
     ("--limit", "-n"),
@@ -63,8 +63,12 @@ EXAMPLES: Final = {
     "writes": ("writes DB.TABLE --since 2h --by USER",),
     "diff": ("diff DB.TABLE --from 2h",),
     "undo": ("undo QUERY --dry-run", "undo --by USER --since 10m --table DB.TABLE --dry-run"),
-    "undrop": ("undrop DB.TABLE",),
-    "restore": ("restore --to 10m --table DB.TABLE --as NAME", "restore ARCHIVE"),
+    "undrop": ("undrop DB.TABLE", "undrop DB --list"),
+    "restore": (
+        "restore --to 10m --table DB.TABLE --as NAME",
+        "restore --to latest --vault NAME --data-dir NEW_DIRECTORY",
+        "restore ARCHIVE",
+    ),
     "query": ("""query --db DB 'r.table("TABLE").limit(10)'""",),
     "queries": ("queries --sort mean",),
     "dump": ("dump --table DB.TABLE -f FILE",),
@@ -80,7 +84,7 @@ _NOTES: Final = {
     "undo": "`rewinddb writes` lists the queries with their IDs, newest first.",
     "history": "For a whole table, `rewinddb writes DB.TABLE` lists the queries, and `rewinddb diff` the changed rows.",
     "backup": (
-        "`rewinddb backup` takes a backup, and `rewinddb backups` lists them.\n"
+        "`rewinddb backup` takes a backup, `rewinddb backups` lists them, and `rewinddb verify` checks them.\n"
         "It goes to the vaults, which `rewinddb vault add` names. `rewinddb dump -f FILE` writes a file."
     ),
     "log": "`rewinddb writes DB.TABLE` lists who wrote to a table.",

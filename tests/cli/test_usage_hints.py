@@ -24,11 +24,14 @@ pytestmark = pytest.mark.slow  # they import most commands
         ("branch staging", "rewinddb branch create NAME"),
         ("diff --since 1h", "`--from`"),
         ("writes --sinse 1h", "`--since`"),
+        ("--verison", "`--version`"),
         ("writes --branch dev", "-c HOST:PORT"),
         ("dump shop", "rewinddb dump --table DB"),
         ("restore latest", "--to TARGET"),
+        ("restore latest --target x", "--data-dir NEW_DIRECTORY"),
         ("undo --last", "`rewinddb writes`"),
         ("backup ls", "`rewinddb backups`"),
+        ("backup verify", "`rewinddb verify`"),
         ("shell -c r.db_list()", "`rewinddb query QUERY`"),
         ("erase --table a.x --table a.y 1", "only once"),
         ("rollback --to 5m", "rewinddb undo"),
@@ -49,11 +52,23 @@ def test_uncertain_command_gets_the_list_of_commands(guess):
 
 
 @pytest.mark.parametrize(
-    "guess", ["undo 11 -y", "undo --id 11", "undo --last", "restore --at 1m", "restore --to 1m --from x"]
+    ("guess", "listed"),
+    [
+        ("undo 11 -y", "--dry-run"),
+        ("undo --id 11", "--by"),
+        ("undo --last", "--since"),
+        ("restore --at 1m", "--force"),
+        ("restore --to 1m --from x", "--since"),
+        ("export -o users.csv", "-d, --directory"),
+        ("backup --tag x", "--name"),
+        ("branch -d dev", "drop"),
+        ("-c r.db_list()", "query"),
+    ],
 )
-def test_uncertain_option_gets_no_suggestion(guess):
+def test_uncertain_option_gets_the_list_of_what_is_accepted(guess, listed):
     result = CliRunner().invoke(main, guess.split())
     assert result.exit_code == 2 and "Did you mean" not in result.stderr
+    assert f"\n  {listed} " in result.stderr and "--password-file FILE  " not in result.stderr
 
 
 def parsed(line):
