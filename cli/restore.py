@@ -152,16 +152,16 @@ def undrop(name: str, only_list: bool, drop: int | None, renames: tuple[str, ...
                 raise BadSetting("--list cannot be combined with --drop, --as, --replace or --vault.")
             list_drops(output, server, dropped)
         request = {"replace": flags["replace"], "dry_run": flags["dry_run"], "as": _parse_renames(renames, [name])}
+        notices = []
         if drop is None:
-            output.notice(
-                f"Using the newest drop of {dropped}. `{same_server('undrop', dropped, '--list')}` shows all."
-            )
+            listing = same_server("undrop", dropped, "--list")
+            notices.append(f"Using the newest drop of {dropped}. `{listing}` shows all.")
             if flags["replace"]:
-                output.notice("What this replaces counts as dropped too, so repeating the command switches back.")
+                notices.append("What this replaces counts as dropped too, so repeating the command switches back.")
             request["undrop"] = name
         else:
             request |= {"to": f"before-drop:{dropped}@{drop}", "database" if dropped.table is None else "table": name}
-        _restore_into_server(output, vault_args, server, request)
+        _restore_into_server(output, vault_args, server, request, notices)
 
 
 def _parse_renames(texts: Sequence[str], selected: Sequence[str]) -> dict[str, str]:
@@ -170,13 +170,18 @@ def _parse_renames(texts: Sequence[str], selected: Sequence[str]) -> dict[str, s
 
 
 def _restore_into_server(
-    output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row
+    output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, notices: Sequence[str] = ()
 ) -> NoReturn:
-    """Runs a job in the system table `restores`. The server reads the vault, even one given by URL."""
+    """Runs a job in the system table `restores`. The server reads the vault, even one given by URL.
+
+    The `notices` are printed only if the job succeeds.
+    """
     if vault_args.vault is not None:
         request = {**request, "vault": vault_args.access().as_plain() if vault_args.is_url else vault_args.vault}
     with AdminClient(server) as client:
         row = client.run_job("restores", request, "restore", quiet=output.quiet)
+    for notice in notices:
+        output.notice(notice)
     for warning in row.get("warnings", ()):
         output.warn(warning)
     if request["dry_run"]:

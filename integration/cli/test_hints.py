@@ -114,3 +114,7 @@ def test_undo_names_the_counters_and_the_rest_of_the_query_that_it_leaves(conn, 
 def test_name_that_does_not_exist_is_an_error(conn, cli, words):  # noqa: F811
     r.table_create("hinted").run(conn)
     assert "typo" in cli(*words.split(), expect=1).stderr
+
+
+def test_undrop_without_a_drop_claims_none(cli):  # noqa: F811
+    assert "newest drop" not in cli("undrop", "test.typo", expect=1).stderr

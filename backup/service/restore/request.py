@@ -294,15 +294,16 @@ def validate_tables(
 
 def check_names_free(catalog: Catalog, targets: Sequence[TableToRestore]) -> None:
     """Raises BadSetting if a name is taken."""
-    refuse_taken_names([target.name for target in targets if find_table(catalog, target.name)])
+    refuse_taken_names([target for target in targets if find_table(catalog, target.name)])
 
 
-def refuse_taken_names(taken: Sequence[TableName]) -> None:
+def refuse_taken_names(taken: Sequence[TableToRestore]) -> None:
     if taken:
         more = f", and {len(taken) - 1} more" if len(taken) > 1 else ""
+        source, name = taken[0].source.name, taken[0].name
         raise BadSetting(
-            f"Table {taken[0]} already exists{more}.",
-            f"Restore it under another name with `as` ({taken[0]}={taken[0]}_old), or overwrite it with `replace`.",
+            f"Table {name} already exists{more}.",
+            f"Restore it under another name with `as` ({source}={name}_old), or overwrite it with `replace`.",
         )
 
 

@@ -100,7 +100,8 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
         writer.check_permissions()
         plans = writer.survey(_PipeProgress(pipe, "comparing", sum(table.rows for table in past)))
         if row.keys is None and not row.replace:  # an application may have created one meanwhile
-            refuse_taken_names([plan.name for plan in plans if not plan.is_new])
+            taken = {plan.name for plan in plans if not plan.is_new}
+            refuse_taken_names([one for one in remote if one.name in taken])
         warnings = [
             *_check_stale(state.catalog, plans),
             *planned.notes,
@@ -152,7 +153,7 @@ def _check_stale(catalog: Catalog, plans: Sequence[TablePlan]) -> list[str]:
 def _check_names_free(session: DriverSession, targets: Sequence[TableToRestore]) -> None:
     listed = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
     taken = {TableName(one["db"], one["name"]) for one in listed}
-    refuse_taken_names([target.name for target in targets if target.name in taken])
+    refuse_taken_names([target for target in targets if target.name in taken])
 
 
 def _preview(plan: TablePlan) -> TablePreview:

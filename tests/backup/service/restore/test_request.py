@@ -133,6 +133,8 @@ def test_existing_names_are_rejected() -> None:
     )
     with pytest.raises(BadSetting, match=r"shop\.a already exists"):
         check_names_free(catalog, [TableToRestore(source("shop.a"), TableName("shop", "a"))])
+    with pytest.raises(BadSetting, match=r"shop\.a already exists.*\(shop\.b=shop\.a_old\)"):
+        check_names_free(catalog, [TableToRestore(source("shop.b"), TableName("shop", "a"))])
 
 
 @pytest.mark.slow
