@@ -181,8 +181,9 @@ class RowUndo:
         versions = [writes[0].before, *(write.after for write in writes)]
         self._require(self.result is not None or None in versions, "undo-invented-value", "row was never deleted")
         ignored = (*self.overwrite, *self.delta)
+        deleted = self.ignore if self.result is None else ()  # a change to an ignored field does not save a row
         for part, read in _PARTS.items():
-            if part in ignored:
+            if part in ignored or part.partition(".")[0] in deleted:
                 continue
             actual = read(self.result)
             self._require(actual in map(read, versions), "undo-invented-value", f"`{part}` never had that value")
