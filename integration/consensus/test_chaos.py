@@ -6,6 +6,7 @@ from integration.consensus.chaos import degradation
 from integration.consensus.chaos.clean_stop import was_disturbed
 from integration.consensus.chaos.runner import report, run_seed
 from integration.kit.clusters import Cluster
+from integration.kit.server_watch import expect_exit
 from integration.kit.waiting import wait_until
 
 
@@ -30,6 +31,7 @@ def test_invariants_hold_under_concurrent_changes_and_faults(rng, tmp_path, is_a
     ids=lambda value: value if isinstance(value, int) else value[0],
 )
 def test_slow_failures_are_reported_and_worked_around(rng, tmp_path, size, kinds):
+    expect_exit("(?s)/s4 exited.*removed from its cluster")  # the ordinary load adds a member, and removes it again
     history = degradation.run_seed(3 * rng.randrange(1 << 30) + (size > 1), tmp_path, kinds)
     assert not history.violations, report(history)
 
