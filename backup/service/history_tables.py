@@ -98,8 +98,10 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
             folds=writes_filter.folds and _can_undo_shapes(env),
         )
+        lists_kept = writes_filter.only_drops and env.permissions is None  # as `undrop --list` does for `admin`
+        kept = frozenset(catalog.name_of(one.table) for one in catalog.kept.values() if lists_kept)
         work = reader.run(
-            FindWrites(filter=writes_filter, since=since, until=until),
+            FindWrites(filter=writes_filter, since=since, until=until, kept=kept),
             since or format_time(writes_filter.from_ms),
             user=env.user,
             on_progress=on_progress,

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 
 import pytest
@@ -338,7 +339,11 @@ def test_leader_without_the_history_revives_a_table(tmp_path):
         for _ in range(4):
             r.db("padding").table("t").insert({"text": "x" * 600_000}).run(conn)
         wait_until(lambda: founder.first_indexes()[0] > 1, "the release of the log")
-        joined = cluster.grow(2).members[1]
+        with ThreadPoolExecutor(1) as pool:  # under writes, the first checkpoint is later than the snapshot
+            growing = pool.submit(cluster.grow, 2)
+            while not growing.done():
+                r.db("padding").table("t").get(0).replace({"id": 0, "at": r.now()}).run(conn)
+        joined = growing.result().members[1]
         cluster.make_leader(joined)
 
         at = f"127.0.0.1:{founder.driver_port}"

@@ -115,7 +115,8 @@ def find_writes(job: Fields, pipe: Any = None) -> Any:
         job.get("drops", False),
         folds=job.get("fold", False),
     )
-    return _run(write_search.find_writes, write_search.FindWrites, job, pipe, filter=writes_filter)
+    kept = frozenset(job.get("kept", ()))
+    return _run(write_search.find_writes, write_search.FindWrites, job, pipe, filter=writes_filter, kept=kept)
 
 
 def read_row_histories(job: Fields, pipe: Any = None) -> Any:

@@ -180,12 +180,14 @@ class WritesReport(Struct, frozen=True):
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
     """Lists the queries that wrote in a time range. Fails with NoBaseImage if a table may predate the history.
 
-    `since` and `until` are the ends that only the history can resolve, such as `index:N`, or "".
+    `since` and `until` are the ends that only the history can resolve, such as `index:N`, or "". The tables in `kept`
+    may predate the history: the caller lists their drops from the catalog, and the report says which drops it may lack.
     """
 
     filter: WritesFilter
     since: str = ""
     until: str = ""
+    kept: frozenset[str] = frozenset()
 
 
 def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
@@ -206,8 +208,11 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
         found = WriteSearch(writes_filter, history.corrections, first - WINDOW_ENTRIES)
         found.read(spans, pipe.step)
-    if not spans[0].base.knows_tables and (unknown := found.unknown_table()):
-        raise NoBaseImage(f"Writes to {unknown} cannot be identified: the table may be older than this server's log.")
+    for name in () if spans[0].base.knows_tables else found.unknown_tables():
+        if str(name) not in request.kept:
+            raise NoBaseImage(f"Writes to {name} cannot be identified: the table may be older than this server's log.")
+        complete_ms = [span.base.time_ms for span in spans if span.base.knows_tables]
+        found.mark_incomplete_before(min(complete_ms, default=writes_filter.to_ms))
     if shapes := found.notable_shapes():
         notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, first - WINDOW_ENTRIES)
         notable.read(spans, pipe.step)
@@ -345,10 +350,13 @@ class WriteSearch:
             self._uuids[one] for one in self._hidden_by_name if one in names and writes_filter.has_table(names[one])
         }
 
-    def unknown_table(self) -> TableName | None:
-        """Returns a requested table whose name was never seen, if any."""
+    def unknown_tables(self) -> list[TableName]:
+        """Returns the requested tables whose names were never seen."""
         known = set(self._names.values())
-        return next((name for name in self._filter.tables if name.table and name not in known), None)
+        return [name for name in self._filter.tables if name.table and name not in known]
+
+    def mark_incomplete_before(self, time_ms: int) -> None:
+        self._complete_since_ms = max(self._complete_since_ms, time_ms)
 
     def _needs_run(self, run: KeyFilter) -> bool:
         return run.last_index >= self._first_index or (

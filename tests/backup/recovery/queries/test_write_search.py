@@ -302,6 +302,23 @@ def test_truncated_log_takes_table_names_from_checkpoint(tmp_path: Path) -> None
     ]
 
 
+def test_kept_table_may_be_older_than_the_log_and_the_report_says_since_when_it_is_complete(tmp_path: Path) -> None:
+    """A member that joins with a snapshot may apply entries before its first checkpoint."""
+    server = Server(tmp_path)
+    first = server.entry((WritingQuery(*ANNA, "update"), [put(1, 1)]))
+    checkpoint = Checkpoint(server.last_index, 1, server.time_ms(server.last_index))
+    (tmp_path / "checkpoints").mkdir()
+    server.machine.checkpoint(tmp_path / "checkpoints" / checkpoint.name)
+    now_ms = server.time_ms(server.entry((WritingQuery(*ANNA, "update"), [put(1, 2)])))
+    log = server.own_log(tmp_path / "late", first)
+    request = {"log": log, "tables": ["shop.old"], "drops": True, "to_ms": now_ms}
+    assert ask(tmp_path, server, **request, kept=["shop.old"])["since"] == format_time(now_ms)
+    log["checkpoints"] = {"folder": str(tmp_path / "checkpoints"), "names": [checkpoint.name]}
+    assert ask(tmp_path, server, **request, kept=["shop.old"])["since"] == format_time(checkpoint.time_ms)
+    with pytest.raises(NoBaseImage, match=r"shop\.old"):
+        ask(tmp_path, server, **request, kept=["shop.other"])
+
+
 def test_times_are_corrected_by_clock_steps(tmp_path: Path) -> None:
     """The clock was an hour behind until the second query, and the step was logged later."""
     server, hour_ms = Server(tmp_path), 3_600_000
