@@ -111,6 +111,16 @@ def _has_replicated_functions(conn):
     return True
 
 
+def _has_replicated_rows(conn):
+    """Whether a proxy has its source's rows. A vault without lag has only those that have arrived."""
+
+    def read(query):
+        return sorted(json.dumps(row, sort_keys=True) for row in query.run(conn, array_limit=10**8, **RAW))
+
+    tables = [r.db(one["db"]).table(one["name"]).coerce_to("array") for one in SYSTEM.table("table_config").run(conn)]
+    return all(read(_locally(rows)) == read(rows) for rows in tables)
+
+
 def check_recovery(server, conn, password=""):
     """Restores each healthy vault and compares it with the server. Returns how many it has checked."""
     if not healthy_vaults(conn):
@@ -121,6 +131,7 @@ def check_recovery(server, conn, password=""):
         wait_until(lambda: _locally(tables).run(conn) == tables.run(conn), "the replication of the source's catalog")
         wait_until(lambda: not _deleted_grantees(conn), "the replication of the source's deleted users")
         wait_until(lambda: _has_replicated_functions(conn), "the replication of the source's indexes")
+        wait_until(lambda: _has_replicated_rows(conn), "the replication of the source's rows")
         password = password if _locally(SYSTEM.table("users").get("admin")["password"]).run(conn) else ""
 
     def compare():
