@@ -238,8 +238,12 @@ class RaftState:
         A vote counts only once it is synced. With syncs of two seconds and a timeout of one, every candidate would give
         up too early. So the timeout doubles with each term that ends without a leader, from the second one on: a single
         split vote delays nothing. A partition cannot raise it, because a pre-vote that fails begins no term.
+
+        Without pre-votes it never doubles. A member with a stale log would begin term after term, and each would
+        restart and double the timeouts of the members that can win.
         """
-        failed_terms = 0 if self.role is Role.PRE_CANDIDATE else self.raft_term - self.led_term - 1
+        backs_off = self.config.pre_vote and self.role is not Role.PRE_CANDIDATE
+        failed_terms = self.raft_term - self.led_term - 1 if backs_off else 0
         return (self.election_timeout << min(max(failed_terms, 0), MAX_DOUBLINGS)) + self.campaign_delay_ticks
 
     def become_follower(self, raft_term: int, leader_id: int) -> None:

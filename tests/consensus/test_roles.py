@@ -150,16 +150,22 @@ def test_leader_and_learner_do_not_campaign(kind: Kind) -> None:
 def ticks_until_campaign(member):
     raft_term, ticks = member.core.raft_term, 0
     while member.core.raft_term == raft_term:
-        member.tick()
+        if of(member.tick(), Kind.PRE_VOTE):
+            member.deliver(Kind.PRE_VOTE_REPLY, 2, raft_term + 1)
         ticks += 1
     return ticks
 
 
 def test_timeout_doubles_from_the_second_term_without_a_leader():
-    member = SingleMember(rng=lambda limit: 0)
+    member = SingleMember(pre_vote=True, rng=lambda limit: 0)
     assert [ticks_until_campaign(member) for _ in range(10)] == [10, 10, 20, 40, 80, 160, 320, 640, 640, 640]
     member.deliver(Kind.HEARTBEAT, 2, member.core.raft_term)
     assert ticks_until_campaign(member) == 10
+
+
+def test_timeout_does_not_double_without_pre_votes():
+    member = SingleMember(rng=lambda limit: 0)
+    assert [ticks_until_campaign(member) for _ in range(5)] == [10] * 5
 
 
 def test_partition_does_not_lengthen_the_timeout():
