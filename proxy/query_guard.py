@@ -30,7 +30,8 @@ from rewinddb.reql.terms import live
 
 log = logging.getLogger("rewinddb.proxy")
 
-CHECK_INTERVAL_S: Final = 0.01  # a query can allocate 20 MB in this time
+CHECK_INTERVAL_S: Final = 0.01
+INTERVAL_BYTES: Final = 48 << 20  # more than queries can allocate in that time
 LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 RUNNABLE_QUERY_BYTES: Final = 4 << 20  # a scan begins with a few rows, and grows to a decoded chunk of this size
@@ -127,8 +128,11 @@ class QueryGuard:
         if self._queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
             self._is_relieving = True
             self._pool.timers.callLater(0, self._start_relief, limit)
-        # A query that never yields would keep that from happening.
-        return self._is_relieving and min(used - limit, self._largest_query()) < limit // HEADROOM_SHARE
+        # A large query that never yields would keep that from happening. But all growth since the last signal is
+        # attributed to the running query, so five short ones whose cursors hold 6 MB each look like one of 30 MB.
+        headroom = limit // HEADROOM_SHARE
+        is_large = self._largest_query() >= max(headroom, INTERVAL_BYTES)
+        return self._is_relieving and not (is_large and used - limit >= headroom)
 
     def _start_relief(self, limit: int) -> None:
         def relieve() -> None:

@@ -311,3 +311,22 @@ def test_largest_queue_overflows_before_a_smaller_query_is_aborted(
     bench.clock.pump([0, 0, 1, 0])
     assert [not queue.size for queue in queues] == overflowed
     assert [error is not None for _, error in bench.ended] == [is_aborted]
+
+
+@pytest.mark.parametrize(("query_bytes", "is_aborted"), [(6_000_000, False), (60_000_000, True)])
+def test_short_query_is_not_aborted_for_the_cursors_before_it(bench: Bench, query_bytes: int, is_aborted: bool) -> None:
+    """Only a query that is large itself does not wait until the queues have been examined."""
+    memory = bench.memory
+    memory.max_bytes = 300_000_000
+    queues = [Queue(memory, 0.02) for _ in range(50)]
+    bench.guard = QueryGuard(bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues)
+    queues += [Queue(memory, 0.02) for _ in range(4)]  # since the last signal
+
+    def work() -> None:
+        memory.used += query_bytes
+        bench.signal()
+
+    bench.run(evaluating(work))
+    bench.clock.pump([0, 0])
+    assert [error is not None for _, error in bench.ended] == [is_aborted]
+    assert is_aborted or memory.used < memory.max_bytes
