@@ -103,6 +103,7 @@ def fill(conn, rng, way):
     """Writes until the disk stays full. Returns the acknowledged orders, which take up to a quarter of the bytes."""
     # With more of them, the disk may lack the room to rewrite the files that they share with the dropped table.
     filled_tables = 2 if way is after_a_large_drop else 1
+    max_refusals = 30 if way is after_a_large_drop else 6  # an accident's table is released only if the shortage lasts
     orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // 3 // filled_tables)), 0
     for write in way(conn, rng):
         order = {"id": text(rng, 16), "text": text(rng, order_bytes)}
@@ -111,7 +112,7 @@ def fill(conn, rng, way):
             assert ORDERS.insert(order).run(conn)["inserted"] == 1
         except errors.ReqlOpFailedError as error:
             assert "is full" in error.message and "drop a table" in error.message
-            if (refusals := refusals + 1) == 6:
+            if (refusals := refusals + 1) == max_refusals:
                 return orders
             threading.Event().wait(0.5)
         else:
@@ -156,7 +157,10 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
         with least_free_bytes(members) as least:
             orders = fill(conn, rng, way)
         left_share = 2 if size == 1 else 8  # a follower cannot refuse writes
-        assert least[0] > Levels.of(DISK_MIB << 20).reserve // left_share, cluster.output()
+        is_released = "deleting the rows of the dropped table test.old" in cluster.output()
+        assert is_released == (way is after_a_large_drop)
+        if size == 1 or not is_released:  # a leader that frees that table first can fill its followers for a while
+            assert least[0] > Levels.of(DISK_MIB << 20).reserve // left_share, cluster.output()
 
         assert r.table_drop("events").run(conn)["tables_dropped"] == 1
         for member in members:
