@@ -55,7 +55,10 @@ def preload():
     for name in (*PRELOADED, *worker.JOBS.values(), *(one for names in worker.LAZY_IMPORTS.values() for one in names)):
         import_module(name)
     assert "twisted.internet.reactor" not in sys.modules, "an import has installed a reactor"
-    assert len(list(Path("/proc/self/task").iterdir())) == 1, "an import has started a thread"
+    deadline_s = time.monotonic() + 10
+    while len(list(Path("/proc/self/task").iterdir())) > 1:  # caio probes io_uring, whose kernel thread ends later
+        assert time.monotonic() < deadline_s, "an import has started a thread"
+        time.sleep(0.01)
     gc.freeze()  # or a fork's first collection would copy every page
     gc.enable()
 
