@@ -102,9 +102,10 @@ def least_free_bytes(members):
 def fill(conn, rng, way):
     """Writes until the disk stays full. Returns the acknowledged orders, which take up to a quarter of the bytes."""
     # With more of them, the disk may lack the room to rewrite the files that they share with the dropped table.
-    filled_tables = 2 if way is after_a_large_drop else 1
+    # After a large drop, a member may have had no room for compactions, so all orders must fit in its reserve.
+    order_divisor = 18 if way is after_a_large_drop else 3
     max_refusals = 30 if way is after_a_large_drop else 6  # an accident's table is released only if the shortage lasts
-    orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // 3 // filled_tables)), 0
+    orders, order_bytes, refusals = {}, rng.choice((100, BATCH_BYTES // order_divisor)), 0
     for write in way(conn, rng):
         order = {"id": text(rng, 16), "text": text(rng, order_bytes)}
         try:
