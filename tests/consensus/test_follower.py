@@ -149,7 +149,7 @@ def test_campaign_requests_votes_from_both_halves(pre_vote: bool) -> None:
     kind = Kind.PRE_VOTE if pre_vote else Kind.VOTE
     assert member.tick(12) == []
     assert member.tick() == [Message(kind, to, 1, TERM + 1, log_term=4, index=3) for to in (2, 3, 4)]
-    assert ticks_with_messages(member, 30) == ([13, 26] if pre_vote else [13])
+    assert ticks_with_messages(member, 30) == [13, 26]
 
 
 @pytest.mark.parametrize("pre_vote", [False, True])
