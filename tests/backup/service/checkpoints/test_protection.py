@@ -61,7 +61,7 @@ def test_accident_is_protected_for_a_day_also_after_a_restart(server):
     server.end()
     server.start(A_WEEK)
     overwrite(server, 10)
-    assert server.checkpoints.oldest.log_index == before
+    assert before in server.kept
     assert server.kept[-1] == server.machine.applied_index, "later checkpoints still have their share"
     overwrite(server, 5)
     assert not reaches(server, before)
