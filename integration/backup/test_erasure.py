@@ -303,9 +303,10 @@ def test_purge_without_room_is_refused_before_it_erases(start, config, small_dis
 
     assert "can spare only" in erase(conn, purge=True)
 
-    assert PEOPLE.get(KEY).update({"n": 1}).run(conn)["replaced"] == 1
+    assert PEOPLE.get(KEY).run(conn) is not None
     SYSTEM.table("branches").delete().run(conn)
-    small_disk.free()
+    small_disk.free()  # with rows that await a flush, so little space may have counted as a full disk
+    wait_until(lambda: PEOPLE.get(KEY).update({"n": 1}).run(conn)["replaced"], tolerate=errors.ReqlOpFailedError)
     assert erase(conn, purge=True) is None
 
 
