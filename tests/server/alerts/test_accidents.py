@@ -390,7 +390,8 @@ CORRECT_WRITES = (
 class Accident:
     """A script that writes wrongly in batches, and correct writes of the same user. Everything follows from `rng`."""
 
-    def __init__(self, site, rng, name):
+    def __init__(self, site, rng):
+        name = "".join(rng.choices("abcdefgh", k=8))
         self.site, self.rng, self.table = site, rng, r.table(name)
         self.statement = rng.choice(list(STATEMENTS.values()))
         hosts = rng.choice((["10.0.0.1"], ["10.0.0.1", "10.0.0.2"]))
@@ -529,7 +530,7 @@ class Shop:
 
 @pytest.mark.parametrize("seed", range(5))
 def test_five_weeks_of_routine_and_accidents(small, seed):
-    shop, routine, exact = Shop(small, seed), Counter(), []
+    shop, routine = Shop(small, seed), Counter()
     for shop.day in range(35):
         shop.traffic()
         shop.routine_jobs()
@@ -545,12 +546,24 @@ def test_five_weeks_of_routine_and_accidents(small, seed):
             assert sorted(re.findall(r"(?:of|table) test\.(\w+)", " ".join(reports))) == names, shop.day
             small.repair(reports)
             assert [small.rows(r.table(name)) for name in names] == model, shop.day
-        generated = Accident(small, shop.rng, "".join(shop.rng.choices("abcdefgh", k=8)))
-        exact.append(generated.check_repair(generated.happen()))
+        generated = Accident(small, shop.rng)
+        generated.check_repair(generated.happen())
         small.pass_days(1)
     jobs = ("events", "visits", "carts", "rates", "outbox", "prices")
     assert routine == dict.fromkeys(("staging.orders", *(f"test.{name}" for name in jobs)), 2)
-    assert sum(exact) >= 0.8 * len(exact)
     small.pass_days(36)
     shop._expire_events(shop.day - 1)
     assert len(small.reports()) == 1, "it is no longer routine"
+
+
+@pytest.mark.timeout(600)
+def test_four_fifths_of_the_accidents_need_no_warning(small):
+    """A share needs a large, fixed sample: among the 35 accidents of one seed, it varies by six points by chance."""
+    rng, exact = random.Random(0), []
+    for _ in range(100):
+        generated = Accident(small, rng)
+        exact.append(generated.check_repair(generated.happen()))
+        small.ask(generated.table.config().delete())
+        small.reports()
+        small.pass_days(1)
+    assert sum(exact) >= 0.8 * len(exact)
