@@ -85,7 +85,8 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         )
 
     def activity(env: Env, key: Any, on_progress: OnProgress) -> object:
-        request = parse_activity_key(key, reader.now_ms())
+        # A range excludes its end, and "latest" must include a table that was dropped in the present millisecond.
+        request = parse_activity_key(key, reader.now_ms() + 1)
         return env.fibers.wait(reader.run(request, user=env.user, on_progress=on_progress))
 
     def writes(env: Env, key: Any, on_progress: OnProgress) -> object:

@@ -10,6 +10,7 @@ from rewinddb.backup.recovery.queries.diff import DiffPage
 from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service import history_tables
 from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, ReqlPermissionError
+from rewinddb.model.formatting import format_time
 from rewinddb.server.jobs.messages import Progress
 from tests.backup.service.fake_server import SYSTEM
 
@@ -114,6 +115,19 @@ def test_activity(source):
         with pytest.raises(ReqlOpFailedError, match=why):
             source.ask(SYSTEM.table("activity").get(key))
     assert source.ask(SYSTEM.table("activity").get(["-15m", "latest", 1]))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("step_s", [1, 60])
+def test_activity_includes_the_present_millisecond(source, step_s):
+    source.ask(r.table("t").insert([{"id": key} for key in range(30)]))
+    source.ask(r.table("t").delete())
+    source.ask(r.table_drop("t"))
+    now = format_time(source.now_ms)
+    found = source.ask(SYSTEM.table("activity").get(["-5m", "latest", step_s]))
+    assert [(drop["table"], drop["time"]) for drop in found["drops"]] == [("test.t", now)]
+    assert (len(found["written"]), sum(found["written"]), sum(found["deleted"])) == (300 // step_s, 33, 32)
+    assert [query["deleted"] for query in found["large"]] == [31]
 
 
 @pytest.mark.slow
