@@ -11,7 +11,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import add_vault, done, restored_server, shipped
+from integration.kit.vaults import add_vault, done, job, restored_server, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.backup.service import kept_tables
 from rewinddb.server.data.disk_space import Levels
@@ -176,11 +176,10 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
             with restored_server(tmp_path / "vault", tmp_path / "restored") as restored:
                 assert stored_orders(restored) == orders
         report = wait_until(lambda: re.search("dropped the table test.events.*", cluster.output()), "the report")[0]
-        if (
-            not has_vault and "cannot be repaired" not in report
-        ):  # index entries can fill a disk and leave the log whole
-            [effect] = done(conn, "restores", undrop="test.events", dry_run=True)["effects"]
-            assert f"with {effect['rows']:,} rows" in report
+        if not has_vault:  # the history is usually gone, but index entries can fill a disk and leave the log whole
+            preview, error = job(conn, "restores", undrop="test.events", dry_run=True)
+            assert ("cannot be repaired" in report) == bool(error), (report, error)
+            assert error or f"with {preview['effects'][0]['rows']:,} rows" in report
         for member in members:
             with member.connect() as own:
                 wait_until(lambda: stored_orders(own, read_mode="outdated") == orders, "all orders")
