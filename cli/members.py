@@ -224,7 +224,7 @@ def list_members(**flags: Any) -> None:
         output.done(format_members(members, terminal_width()), members)
 
 
-@click.command(cls=SectionedCommand)
+@member.command()
 @click.option(
     "--hours", type=FiniteFloatRange(0, min_open=True), default=24.0, help="How long the token is valid. [24]"
 )
@@ -251,12 +251,6 @@ def invite(hours: float, learner: bool, **flags: Any) -> None:
     output.notice("")
     output.notice("    rewinddb serve --data-dir EMPTY_DIRECTORY --join TOKEN")
     output.done([], {"token": token, "addresses": addresses, "hours": hours, "learner": learner})
-
-
-member.add_command(invite)
-member.add_command(
-    SectionedCommand("add", callback=invite.callback, params=invite.params, help="Another name for `invite`.")
-)
 
 
 @member.command()

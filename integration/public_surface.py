@@ -1,9 +1,7 @@
 """Lists the public surface of the installed RewindDB, one entry per line.
 
-    python integration/public_surface.py            prints it
-    python integration/public_surface.py --record   adds it to public_surface.txt, and never removes an entry
-
-The script uses public interfaces only, so that the Python of an earlier release can run it too.
+python integration/public_surface.py            prints it
+python integration/public_surface.py --record   writes it to public_surface.txt
 """
 
 import dataclasses
@@ -106,8 +104,6 @@ def fields(value, prefix="", depth=0):
 def run_command(main, line, extra, **values):
     words = [word.format(**values) for word in shlex.split(line)]
     result = CliRunner().invoke(main, [*words, *extra])
-    if "No such command" in result.output and not line.startswith("no-such"):
-        return  # in an earlier release
     yield f"exit {line}: {result.exit_code}"
     if "--json" in (*words, *extra) and result.stdout.strip():
         yield from (f"json {line}: {path}" for path in fields(json.loads(result.stdout)))
@@ -187,8 +183,8 @@ def of_a_server(main, folder):
 
 
 def _is_backup_listed(vault):
-    """The server lists a vault in the background. Earlier releases may lack some of these fields."""
-    inventory = vault.get("inventory", {})
+    """The server lists a vault in the background."""
+    inventory = vault["inventory"]
     return inventory is not None and all(inventory.get(name, True) for name in ("images", "ranges", "reaches"))
 
 
@@ -242,9 +238,8 @@ def surface():
 
 
 if __name__ == "__main__":
-    found = surface()
+    text = "".join(f"{entry}\n" for entry in sorted(surface()))
     if sys.argv[1:] == ["--record"]:
-        recorded = RECORD.read_text().splitlines() if RECORD.exists() else []
-        RECORD.write_text("".join(f"{entry}\n" for entry in sorted({*recorded, *found})))
+        RECORD.write_text(text)
     else:
-        sys.stdout.write("".join(f"{entry}\n" for entry in sorted(found)))
+        sys.stdout.write(text)

@@ -21,7 +21,6 @@ EXTENDED = (
     "test_chaos.py::*new]",  # CI runs the aged cluster
     "test_console*",
     "test_cutover_apps.py*",
-    "test_cutover_command.py::*-follow]",
     "test_cutover_faults.py::*later seeds]",
     "test_drivers_js.py*",
     "test_feed_positions.py::*0_5_0*",  # CI installs only the last release

@@ -1,4 +1,4 @@
-"""Everything that a program written against a release may use (public_surface.txt) still exists."""
+"""No entry of public_surface.txt disappears unnoticed."""
 
 import subprocess
 import sys

@@ -36,10 +36,10 @@ SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
 @pytest.mark.parametrize(
     ("module", "unwanted"),
     [
-        ("server.process.assemble", SLOW),
-        ("server.commands.main", ("asyncio", "msgspec", "twisted", *SLOW)),
-        ("server.commands.backup", ("asyncio", "cryptography", "twisted", "yaml")),
-        ("cli.query", ("asyncio", "rewinddb.backup", "rewinddb.dump.exports", "twisted", "yaml")),
+        ("app.assembly", SLOW),
+        ("cli.main", ("asyncio", "msgspec", "twisted", *SLOW)),
+        ("cli.backup", ("asyncio", "cryptography", "twisted", "yaml")),
+        ("cli.querying.query", ("asyncio", "rewinddb.backup", "rewinddb.dump.exports", "twisted", "yaml")),
     ],
 )
 def test_startup_avoids_slow_optional_imports(module, unwanted):

@@ -2,7 +2,7 @@
 
 A title consists of comments, lines with one cell, totals, and labeled values that are narrower than the table. Lines
 that form a table of their own are never a title. Lines that would also be rows of the table below them are one only
-if the layout sets them apart. The detection is frozen: see docs/decisions/061-frozen-scripts-and-csv.md.
+if the layout sets them apart.
 """
 
 from __future__ import annotations

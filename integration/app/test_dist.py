@@ -34,7 +34,7 @@ def test_wheel_has_one_package_and_service_files():
     assert named | {"prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
     assert {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name} == {"rewinddb"}
     assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/web/http.py", "rewinddb/cli/main.py"} <= set(names)
-    assert {"rewinddb/moved_modules.txt", "rewinddb/py.typed"} <= set(names)
+    assert "rewinddb/py.typed" in names
 
 
 def test_sdist_has_the_files_that_readme_links():

@@ -60,7 +60,7 @@ def test_tables_indexes_and_users_are_replicated(source, full, conn, server):
     USERS.get(20).update({"n": None}).run(full)
     wait_until(lambda: USERS.get(20)["n"].run(conn) is None)
     assert list(SYSTEM.table("permissions").filter({"user": "bob"})["table"].run(conn)) == ["users"]
-    assert "all equal" in rewinddb("follow", "--compare", "-c", f"127.0.0.1:{server.port}")
+    assert "all equal" in rewinddb("replicate", "--compare", "-c", f"127.0.0.1:{server.port}")
 
 
 def test_non_admin_user_gets_a_hint(source, full, conn):

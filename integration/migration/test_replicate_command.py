@@ -1,4 +1,4 @@
-"""`rewinddb follow` as an operator uses it, with typos and changed options."""
+"""`rewinddb replicate` as an operator uses it, with typos and changed options."""
 
 import json
 
@@ -11,14 +11,14 @@ from integration.kit.waiting import wait_until
 
 @pytest.fixture
 def command(source, there, server):
-    """Runs `rewinddb follow` for the source, or for another address."""
+    """Runs `rewinddb replicate` for the source, or for another address."""
     for name in ("orders", "users"):
         SHOP.table_create(name).run(there)
         SHOP.table(name).insert({"id": name}).run(there)
 
     def run(*arguments, url=f"rethinkdb://admin@127.0.0.1:{source.port}", code=0):
         return rewinddb(
-            "follow", *([] if url is None else [url]), *arguments, "-c", f"127.0.0.1:{server.port}", code=code
+            "replicate", *([] if url is None else [url]), *arguments, "-c", f"127.0.0.1:{server.port}", code=code
         )
 
     return run

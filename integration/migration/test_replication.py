@@ -357,7 +357,7 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
         writers = [pool.submit(write, seed) for seed in range(2)]
         try:
             wait_until(lambda: min(written) > 100 or any(writer.done() for writer in writers))
-            reported = json.loads(rewinddb("follow", "--compare", "--json", *connect_flags))["tables"]
+            reported = json.loads(rewinddb("replicate", "--compare", "--json", *connect_flags))["tables"]
         finally:
             stopped.set()
         for writer in writers:
@@ -366,7 +366,7 @@ def test_comparison_under_concurrent_writes(source, there, conn, server):
     assert {name: compared["different"] for name, compared in found.items()} == {"shop.busy": 0, "shop.odd": 0}
     assert found["shop.odd"]["rows"] == SHOP.table("odd").count().run(there)
     assert found["shop.busy"]["rows"] > 3000
-    assert "all equal" in rewinddb("follow", "--compare", "shop.odd", *connect_flags)
+    assert "all equal" in rewinddb("replicate", "--compare", "shop.odd", *connect_flags)
     assert tables(conn)["shop.odd"]["compared"]["time"] > tables(conn)["shop.busy"]["compared"]["time"]
 
 

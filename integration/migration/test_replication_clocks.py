@@ -56,7 +56,7 @@ def test_replica_uses_its_own_clock(start, tmp_path, behind_s):
             table = tables(conn)["shop.users"]
             assert time_of(began) < table["since"] < time_of(moment)
             assert table["delay_ms"] < HOUR_S * 1000 / 10
-            assert "all equal" in rewinddb("follow", "--compare", "-c", f"127.0.0.1:{copy.port}")
+            assert "all equal" in rewinddb("replicate", "--compare", "-c", f"127.0.0.1:{copy.port}")
             assert time_of(moment) < tables(conn)["shop.users"]["compared"]["time"] < time_of(now())
 
             assert USERS.get(1)["name"].run(conn, at=moment) == "old"

@@ -45,7 +45,7 @@ def test_sharded_table_with_moving_primaries(conn, server, tmp_path):
                 writer.join()
             SHOP.wait().run(there)
             wait_until(lambda: status(conn)["in_step"])
-            rewinddb("follow", "--compare", "-c", f"127.0.0.1:{server.port}")
+            rewinddb("replicate", "--compare", "-c", f"127.0.0.1:{server.port}")
             assert same(there, conn, COUNTED)
             assert same(there, conn, DELETED)
     finally:

@@ -171,7 +171,7 @@ def test_replica_converges_with_versions_in_order(source, start, tmp_path, rng, 
         for writer in writers:
             writer.join()
         wait_until(lambda: status(conn)["in_step"])
-        rewinddb("follow", "--compare", "-c", f"127.0.0.1:{copy.port}")
+        rewinddb("replicate", "--compare", "-c", f"127.0.0.1:{copy.port}")
         with source.connect() as there:
             assert same(there, conn, COUNTED)
             assert same(there, conn, DELETED)

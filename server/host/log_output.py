@@ -9,7 +9,6 @@ import atexit
 import json
 import logging
 import os
-import re
 import sys
 import threading
 from contextlib import suppress
@@ -74,17 +73,12 @@ class JsonFormatter(logging.Formatter):
         return json.dumps(fields, default=str)
 
 
-_FORMER_FORMATTERS: Final = re.compile(r"(\(\):\s*[\"']?)(?:server\.logs|rewinddb\.server\.monitoring\.log_output)\.")
-"""Matches the module paths by which logging configurations of released versions name the formatters."""
-
-
 def read_logging_config(path: str) -> dict[str, Any]:
     """Reads a YAML file for `logging.config.dictConfig`. Raises BadSetting."""
     import yaml  # slow to import
 
     try:
-        text = _FORMER_FORMATTERS.sub(rf"\1{__name__}.", read_text(path))
-        config = yaml.safe_load(text)
+        config = yaml.safe_load(read_text(path))
     except (OSError, ValueError, yaml.YAMLError, BadSetting) as error:
         raise BadSetting(f"logging.config_file: {path} cannot be used: {error}") from error
     if not isinstance(config, dict):

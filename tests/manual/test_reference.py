@@ -68,7 +68,7 @@ def test_system_tables_page_is_current(system_tables):
 @pytest.mark.parametrize(
     ("name", "entry"),
     [
-        ("commands.md", r"command (rewinddb(?! member add$).*)"),  # `member add` is a hidden alias
+        ("commands.md", r"command (rewinddb.*)"),
         ("metrics.md", r"metric (rewinddb_\w+):.*"),
         ("python-api.md", r"python ((?:r|db|table)\.\w+)"),
         ("settings.md", r"setting (?!sources\.)([\w.]+)"),  # the fields of `sources` are shown as an example
@@ -90,7 +90,7 @@ def test_commands_page_names_each_option_under_its_command():
         (name, flag)
         for name, text in helps
         for flag in re.findall(r"^  (?:-\w, )?(--[\w-]+)", text, re.MULTILINE)
-        if name != "rewinddb member add" and flag not in sections.get(name, "") + sections["Shared options"]
+        if flag not in sections.get(name, "") + sections["Shared options"]
     ]
     assert len(helps) > 50
     assert missing == []

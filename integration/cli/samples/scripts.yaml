@@ -1,4 +1,4 @@
-# Scripts and their intended effects. Add rows, and never change one: see test_frozen.py.
+# Scripts and their intended effects.
 #
 # Each script follows the line `pets = r.table("pets")`. That table has the keys a, b and c, with `age` 0, 1 and 2, and
 # `owner` null. The effect is the exit code of `rewinddb query`, the keys afterwards and, if stated, the output.
@@ -77,7 +77,6 @@ builder that says would:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c], output: "would remove a\nwould remove b\n"}
-  wrong_in: 2b62f65e
 
 builder that logs:
   script: |
@@ -88,7 +87,6 @@ builder that logs:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that formats its write:
   script: |
@@ -99,7 +97,6 @@ builder that formats its write:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that notes its key:
   script: |
@@ -110,7 +107,6 @@ builder that notes its key:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that extends its write:
   script: |
@@ -123,7 +119,6 @@ builder that extends its write:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that may guard its write:
   script: |
@@ -135,7 +130,6 @@ builder that may guard its write:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that counts its selection first:
   script: |
@@ -147,7 +141,6 @@ builder that counts its selection first:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that reads its row first:
   script: |
@@ -158,7 +151,6 @@ builder that reads its row first:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that runs another write first:
   script: |
@@ -170,7 +162,6 @@ builder that runs another write first:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [A, B, c]}
-  wrong_in: 2b62f65e
 
 builder that uses the result of another write:
   script: |
@@ -181,7 +172,6 @@ builder that uses the result of another write:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [A, B, c]}
-  wrong_in: 2b62f65e
 
 builder that writes in finally:
   script: |
@@ -193,7 +183,6 @@ builder that writes in finally:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [A, B, c]}
-  wrong_in: 2b62f65e
 
 builder that returns a row or a write:
   script: |
@@ -204,7 +193,6 @@ builder that returns a row or a write:
     fetch("a")
     fetch("d")
   effect: {exit: 0, keys: [a, b, c, d]}
-  wrong_in: 2b62f65e
 
 builder with a chain of several lines:
   script: |
@@ -221,7 +209,6 @@ builder with a chain of several lines:
     )
     drop("b")
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder with a conditional expression:
   script: |
@@ -230,7 +217,6 @@ builder with a conditional expression:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder with and:
   script: |
@@ -238,7 +224,6 @@ builder with and:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder with match:
   script: |
@@ -249,7 +234,6 @@ builder with match:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder that returns from a loop:
   script: |
@@ -258,7 +242,6 @@ builder that returns from a loop:
             return pets.get(k).delete()
     drop_first("ab")
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder of a dictionary:
   script: |
@@ -266,7 +249,6 @@ builder of a dictionary:
         return {"out": pets.get("a").delete(), "in": pets.insert({"id": "d"})}
     swap()
   effect: {exit: 0, keys: [b, c, d]}
-  wrong_in: 2b62f65e
 
 builder of two variables:
   script: |
@@ -275,7 +257,6 @@ builder of two variables:
         return old, new
     swap()
   effect: {exit: 0, keys: [b, c, d]}
-  wrong_in: 2b62f65e
 
 builder of a comprehension:
   script: |
@@ -283,7 +264,6 @@ builder of a comprehension:
         return [pets.get(k).delete() for k in keys]
     drop("ab")
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder of a generator in list:
   script: |
@@ -291,7 +271,6 @@ builder of a generator in list:
         return list(pets.get(k).delete() for k in keys)
     drop("ab")
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that extends its own list:
   script: |
@@ -303,7 +282,6 @@ builder that extends its own list:
         return writes
     drop("ab")
   effect: {exit: 0, keys: [c, d]}
-  wrong_in: 2b62f65e
 
 builder of for_each:
   script: |
@@ -313,7 +291,6 @@ builder of for_each:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder of do with a nested function:
   script: |
@@ -325,7 +302,6 @@ builder of do with a nested function:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that chains two variables:
   script: |
@@ -337,7 +313,6 @@ builder that chains two variables:
     swap()
     pass
   effect: {exit: 0, keys: [b, c, d]}
-  wrong_in: 2b62f65e
 
 builder of an object term:
   script: |
@@ -347,7 +322,6 @@ builder of an object term:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder of a sum:
   script: |
@@ -355,7 +329,6 @@ builder of a sum:
         return pets.get("a").delete()["deleted"] + pets.get("b").delete()["deleted"]
     both()
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that is defined later:
   script: |
@@ -366,7 +339,6 @@ builder that is defined later:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 recursive builder:
   script: |
@@ -374,7 +346,6 @@ recursive builder:
         return [pets.get(keys[0]).delete(), *drop(keys[1:])] if keys else []
     drop("ab")
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder in main:
   script: |
@@ -387,7 +358,6 @@ builder in main:
     if __name__ == "__main__":
         main()
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder in a comprehension:
   script: |
@@ -397,7 +367,6 @@ builder in a comprehension:
     [drop(k) for k in "ab"]
     pass
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder in map:
   script: |
@@ -406,7 +375,6 @@ builder in map:
         return pets.get(k).delete()
     list(map(drop, "ab"))
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder in partial:
   script: |
@@ -417,7 +385,6 @@ builder in partial:
     functools.partial(drop, "a")()
     pass
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder with a subscript:
   script: |
@@ -427,7 +394,6 @@ builder with a subscript:
     drop("a")["deleted"]
     pass
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 builder that is also run for another key:
   script: |
@@ -440,13 +406,11 @@ builder that is also run for another key:
         else:
             drop("b").run()
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 driver method in map:
   script: |
     list(map(pets.insert, [{"id": "d"}]))
   effect: {exit: 0, keys: [a, b, c, d]}
-  wrong_in: 2b62f65e
 
 callable object with a base class:
   script: |
@@ -461,7 +425,6 @@ callable object with a base class:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 property that builds:
   script: |
@@ -473,7 +436,6 @@ property that builds:
             return self.removal
     Pet().drop()
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 decorator with a variable:
   script: |
@@ -492,7 +454,6 @@ decorator with a variable:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 decorator of the standard library:
   script: |
@@ -504,7 +465,6 @@ decorator of the standard library:
     for k in "ab":
         drop(k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder that is passed as a function:
   script: |
@@ -513,7 +473,6 @@ builder that is passed as a function:
         return build()
     step("first", lambda: pets.get("a").delete())
   effect: {exit: 0, keys: [b, c]}
-  wrong_in: 2b62f65e
 
 wrapper around a builder:
   script: |
@@ -539,7 +498,6 @@ batch that is committed:
     commit()
     pass
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 imported builder:
   script: |
@@ -550,7 +508,6 @@ imported builder:
     for k in "ab":
         drop(pets, k)
   effect: {exit: 0, keys: [c]}
-  wrong_in: 2b62f65e
 
 builder whose write fails:
   script: |
@@ -560,7 +517,6 @@ builder whose write fails:
     put("a")
     put("d")
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 # Rule 2: a write that belongs to other code is skipped or refused.
 
@@ -836,7 +792,6 @@ is None on a missing row:
     if row is None:
         pets.insert({"id": "d"})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is null on a missing row in a list:
   script: |
@@ -844,7 +799,6 @@ is null on a missing row in a list:
     if null is rows[0]:
         pets.insert({"id": "d"})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is None on a missing field:
   script: |
@@ -852,7 +806,6 @@ is None on a missing field:
     if tag is not None:
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is None on a null field:
   script: |
@@ -860,7 +813,6 @@ is None on a null field:
     if owner is not None:
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is None on the first of no rows:
   script: |
@@ -868,7 +820,6 @@ is None on the first of no rows:
     if first is not None:
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is None on a missing row behind a branch:
   script: |
@@ -876,7 +827,6 @@ is None on a missing row behind a branch:
     if row is not None:
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is None on a count of zero:
   script: |
@@ -910,7 +860,6 @@ is False on a false result:
     if empty is False:
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is True on a false result:
   script: |
@@ -933,7 +882,6 @@ optional parameter with a missing row:
             pets.get("a").delete()
     drop(pets.get("d"))
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 optional parameter with zero:
   script: |
@@ -942,7 +890,6 @@ optional parameter with zero:
             pets.get("a").delete()
     drop(pets.get("a")["age"])
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 optional parameter with a number:
   script: |
@@ -984,7 +931,6 @@ is on a field within a query:
         return field is not None
     pets.filter(has(r.row["owner"])).delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 is on a field within a query in a condition:
   script: |
@@ -992,7 +938,6 @@ is on a field within a query in a condition:
     if pets.filter(owner is None).is_empty().run():
         pets.get("a").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 truth of a variable that is always a term:
   script: |
@@ -1006,35 +951,30 @@ source text in a key:
     key = r.uuid()
     pets.insert({"id": str(key)}).run()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text in a nested value:
   script: |
     now = r.now()
     pets.insert({"id": "d", "notes": [{"text": "seen %s" % now}]})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text in a field name:
   script: |
     n = pets.count()
     pets.insert({"id": "d", "n{}".format(n): 1})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text of a field:
   script: |
     age = r.row["age"]
     pets.update({"label": f"{age} years"})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text beside its repr:
   script: |
     n = pets.count()
     pets.insert({"id": f"{n}", "query": repr(n)})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text after a test:
   script: |
@@ -1042,7 +982,6 @@ source text after a test:
     if age is not None:
         pets.insert({"id": f"{age}"})
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 source text is printed:
   script: |
@@ -1107,7 +1046,6 @@ failure in a list:
     for k in "ad":
         done.append(pets.insert({"id": k}).run())
   effect: {exit: 1, keys: [a, b, c, d]}
-  wrong_in: 2b62f65e
 
 failure in a dictionary before exit:
   script: |
@@ -1116,7 +1054,6 @@ failure in a dictionary before exit:
     done["a"] = pets.insert({"id": "a"}).run()
     sys.exit(0)
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 failure before an exit code:
   script: |
@@ -1130,7 +1067,6 @@ failure whose truth is tested:
     if pets.insert({"id": "a"}).run():
         print("saved")
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 failure that a function ignores:
   script: |
@@ -1138,7 +1074,6 @@ failure that a function ignores:
         pass
     check(pets.insert({"id": "a"}).run())
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 failure beside one that is read:
   script: |
@@ -1146,7 +1081,6 @@ failure beside one that is read:
     done += [pets.insert({"id": "a"}).run()]
     print(done[0]["errors"])
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 failure that is printed:
   script: |
@@ -1220,7 +1154,6 @@ proven truth test:
     if not pets.is_empty():
         pets.get("b").delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven comparison that guards an exit:
   script: |
@@ -1228,7 +1161,6 @@ proven comparison that guards an exit:
     if pets.count() > 5:
         raise SystemExit
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven assertion:
   script: |
@@ -1236,42 +1168,36 @@ proven assertion:
     pets.get("a").delete()
     assert r.db("test").table("pets").count() == 2
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven formatting:
   script: |
     pets.get("a").delete()
     print(f"{pets.count()} left")
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven and:
   script: |
     pets.get("a").delete()
     pets.filter(r.row["age"] > 0 and r.row["age"] < 2).delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven chained comparison:
   script: |
     pets.get("a").delete()
     pets.filter(0 < r.row["age"] < 2).delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven in within a ReQL function:
   script: |
     pets.get("a").delete()
     pets.filter(lambda pet: pet["age"] in (1, 2)).delete()
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven second operand:
   script: |
     pets.get("a").delete()
     print(None is pets.get("a"))
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven mistake in a loop and a with:
   script: |
@@ -1281,14 +1207,12 @@ proven mistake in a loop and a with:
             pets.get(k).delete()
             print(pets.get(k) is None)
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven mistake in a comprehension:
   script: |
     pets.get("a").delete()
     print([k for k in "ab" if pets.get(k)])
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven mistake below an unused exit:
   script: |
@@ -1297,7 +1221,6 @@ proven mistake below an unused exit:
     pets.get("a").delete()
     print(pets.get("a") is None)
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven write that is handed back:
   script: |
@@ -1309,7 +1232,6 @@ proven write that is handed back:
     second = pets.get("b").delete()
     shown("second", w=second)
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven writes that are handed back in a list:
   script: |
@@ -1317,14 +1239,12 @@ proven writes that are handed back in a list:
     pets.get("a").delete()
     [same(pets.get(k).delete()) for k in "bc"]
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven bool of a reversed comparison:
   script: |
     pets.get("a").delete()
     print(bool(5 < pets.count()))
   effect: {exit: 2, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 proven search in a query:
   script: |
@@ -1332,7 +1252,6 @@ proven search in a query:
     if "pets" not in r.table_list():
         pets.get("b").delete()
   effect: {exit: 1, keys: [a, b, c]}
-  wrong_in: 2b62f65e
 
 mistake after an exit:
   script: |

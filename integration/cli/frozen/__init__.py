@@ -1,1 +1,0 @@
-"""The scripts and CSV files whose effects no release changes."""

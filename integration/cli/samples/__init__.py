@@ -1,0 +1,1 @@
+"""Sample scripts and CSV files, each with its intended effect."""
