@@ -15,7 +15,6 @@ EXTENDED = (
     "test_bursts.py::*memory_limit",
     "test_bursts.py::*write_fails*1]",
     "test_change_stream.py::test_follower*",
-    "test_change_stream.py::*0_6_0",
     "test_change_stream_model.py*",
     "test_changes.py::*random_kills",
     "test_chaos.py::*new]",  # CI runs the aged cluster
@@ -23,7 +22,6 @@ EXTENDED = (
     "test_cutover_apps.py*",
     "test_cutover_faults.py::*later seeds]",
     "test_drivers_js.py*",
-    "test_feed_positions.py::*0_5_0*",  # CI installs only the last release
     "test_guides.py*",
     "test_healthy_cases.py*",
     "test_histories.py::test_server_agrees_with_model?[02-9]]",  # CI runs one seed on a new server, and every rule

@@ -14,8 +14,6 @@ search.fuzz = $(BIN)/python -m tests.fuzz --seconds 300 $(ARGS)
 needs.fuzz = $(VENV)/.extra-fuzz
 search.mutants = $(BIN)/python -m tests.mutants --count 20 --seed $(SEED) --jobs $(CORES) $(ARGS)
 search.shipped = $(BIN)/pytest integration/shipped -o python_files='search_*.py' $(ARGS)
-search.previous = $(BIN)/python -m integration.previous_release --all $(INTEGRATION) -m "not alone and not release" \
-	--seed $(SEED) $(ARGS)
 
 checkout = $(or $($1),$(error $1 must name a checkout: see "Conformance" in CONTRIBUTING.md))
 define search.upstream

@@ -54,10 +54,10 @@ def _unit(name, options, profile, part="", processes=2 * CORES):
     return Stage(name, command, _files("tests", part), processes, {"HYPOTHESIS_PROFILE": profile})
 
 
-def _integration(name, options, files, workers=3 * CORES, module="pytest"):
+def _integration(name, options, files, workers=3 * CORES):
     """These tests mostly wait for servers, so they get more workers than there are cores."""
     common = f"-n {min(workers, 24, len(files))} --dist loadfile --no-loadscope-reorder --cpu-report 40"
-    return Stage(name, (*PYTHON, module, *shlex.split(f"{common} {options}")), files)
+    return Stage(name, (*PYTHON, "pytest", *shlex.split(f"{common} {options}")), files)
 
 
 def test(part):
@@ -77,12 +77,9 @@ def check(part, seed):
 
 
 def test_all(seed):
-    from integration.previous_release.changes import changed_tests
-
     files = [file for file in _files("integration") if file not in PACKAGES]
     options = f"--seed {seed} --check-recovery --assert-coverage --rounds 6"
     ordinary = "-m 'not alone and not release'"
-    previous = f"--seed {seed} {ordinary}"
     return [
         *COMMANDS,
         Stage("conformance-readers", (*CONFORMANCE, "--readers")),
@@ -93,6 +90,5 @@ def test_all(seed):
         _integration("alone", f"{options} -m alone", files, 0),
         _integration("deployed", f"{options} --deployed {ordinary}", files),
         _integration("upgrades", f"{options} -m release --dist worksteal", files, CORES),
-        _integration("previous", previous, list(changed_tests()), 2 * CORES, "integration.previous_release"),
         _integration("packages", options, PACKAGES, 0)._replace(reads=("*.md",)),
     ]

@@ -111,12 +111,12 @@ jobs:
           python-version: "3.11"
       - run: make explore IN=upstream RETHINKDB_SOURCE=build/rethinkdb RAFT_SOURCE=build/raft
 
-  # A library's new release must not block a pull request, and the other two repeat what it has run.
+  # A library's new release must not block a pull request, and the other search repeats what it has run.
   weekly:
     strategy:
       fail-fast: false
       matrix:
-        search: [newest, previous, "faults ARGS='--rounds 3 --check-recovery'"]
+        search: [newest, "faults ARGS='--rounds 3 --check-recovery'"]
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 120

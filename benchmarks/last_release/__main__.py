@@ -21,7 +21,7 @@ from benchmarks.last_release.tasks import run_tasks
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import cpu_seconds
 from integration.kit.clusters import free_port_range
-from integration.kit.releases import RELEASES, Release
+from integration.kit.releases import PREVIOUS
 from integration.kit.steady_writes import steady_writes
 from rewinddb.app.server_process import COMMAND
 
@@ -47,7 +47,7 @@ def _compare(rows: int, seed: int) -> list[str]:
     differences: list[str] = []
     with ExitStack() as stack:
         work_dir, runs = Path(stack.enter_context(TemporaryDirectory())), []
-        for program in (Release(RELEASES[-1]).install(), COMMAND):
+        for program in (PREVIOUS.install(), COMMAND):
             empty = BuiltTable(work_dir / "none", rows, work_dir, program)
             server = stack.enter_context(empty.serve(branches={"first_port": free_port_range()}))
             r.table_create("events").run(server.conn)

@@ -9,18 +9,17 @@ from rethinkdb import r
 
 from integration.app.test_failover import STATE, TABLE, issues, on, promote, put
 from integration.kit.clusters import Cluster
-from integration.kit.releases import OTHER_BUILD, Release
+from integration.kit.releases import Release
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
-from rewinddb.model.features import SWITCHOVER
 
 pytestmark = pytest.mark.release
 
 
 def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
-    previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("9e141138").install(), (tmp_path / "vault").as_uri()
+    previous, url = Release("9e141138").install(), (tmp_path / "vault").as_uri()
     options = {"is_proxied": False, "commands": [previous]}
     with closing(Cluster(tmp_path, "--readers", "0", **options)) as cluster:
         members = cluster.grow(3).members
@@ -36,18 +35,12 @@ def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
                 done(tested)
             SYSTEM.table("vaults").update({"pause": False}).run(conn)
 
+        cluster.restart(command=COMMAND)
         for member in members:
-            assert member.process.stop() == 0
-            if member is members[-1]:  # only now is the leader sure to have the new version
-                assert "older version" in on(cluster.leader().process, "demote", expect=1)["error"]
-            member.start(command=COMMAND)
-            cluster.wait_for_voters(3)
             put(member.connect(), "production", member.name)
         conn, server = members[0].connect(), members[0].process
         issue = wait_until(lambda: issues(conn).get("cluster_has_rival"), "the warning")
         assert issue["critical"] and STATE["state"].run(conn) == "current"
-        outdated = SYSTEM.table("members").filter(lambda member: ~member["features"].contains(SWITCHOVER))
-        wait_until(lambda: outdated.is_empty().run(conn), "the last member's report of its features")
         on(server, "promote", "--discard", issue["info"]["cluster_id"])
         wait_until(lambda: "cluster_has_rival" not in issues(conn), "the end of the warning")
         shipped(conn)
@@ -61,7 +54,7 @@ def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
 
 
 def test_backups_from_before_an_old_switchover_expire_only_after_a_notice(start, tmp_path):
-    previous, url = [OTHER_BUILD] if OTHER_BUILD else Release("2b62f65e").install(), (tmp_path / "vault").as_uri()
+    previous, url = Release("2b62f65e").install(), (tmp_path / "vault").as_uri()
     old = start("--readers", "0", command=previous)
     with old.connect() as conn:
         r.table_create("t").run(conn)

@@ -6,13 +6,14 @@ A release uses the features that it has. What its own server answers is the expe
 import json
 import re
 import time
+from contextlib import closing
 from datetime import datetime
 
 import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.clusters import free_port_range
+from integration.kit.clusters import Cluster, free_port_range
 from integration.kit.installation import run
 from integration.kit.releases import RELEASES, Release
 from integration.kit.waiting import wait_until
@@ -162,6 +163,34 @@ def test_data_directory(release, ending, start):
     assert (contents(conn), PERMISSIONS.run(conn)) == expected
     KEYS.insert({"k": "new"}).run(server.connect(**CLERK))
     assert KEYS.get("new").run(conn) == {"k": "new", "hooked": True}
+
+
+@pytest.mark.parametrize("ending", ["stop", "kill"])
+@releases_from(RELEASES[0])
+def test_cluster_is_stopped_and_started_on_this_build(release, ending, tmp_path):
+    """One member has missed the last writes, and catches up from what the release has logged."""
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[release.install()])) as cluster:
+        cluster.grow(3)
+        with cluster.leader().connect() as conn:
+            create_shop(conn)
+            store_every_type(conn)
+            cluster.followers()[0].kill()
+            ITEMS.get(3).update({"name": "changed"}).run(conn)
+            ITEMS.get_all(5, 6, 7).delete().run(conn)
+            expected = contents(conn), PERMISSIONS.run(conn)
+        if ending == "kill":
+            for member in cluster.members:
+                member.kill()
+
+        cluster.restart(command=COMMAND)
+        for member in cluster.members:
+            cluster.make_leader(member)
+            with member.connect() as conn:
+                assert (contents(conn), PERMISSIONS.run(conn)) == expected
+        with cluster.add(command=COMMAND).connect(**CLERK) as conn:
+            KEYS.insert({"k": "new"}).run(conn)
+            assert KEYS.get("new").run(conn) == {"k": "new", "hooked": True}
+            assert ITEMS.count().run(conn, read_mode="outdated") == len(expected[0]["rows"])
 
 
 def start_with_trimmed_log(release, start, directory):

@@ -1,7 +1,4 @@
-"""A cluster of an earlier version is upgraded one server at a time, and servers of both versions can join each other.
-
-`make test-all IN=upgrades` runs this for each release.
-"""
+"""A cluster of the previous release is upgraded one server at a time, and both versions can join each other."""
 
 import random
 import secrets
@@ -16,40 +13,20 @@ from integration.kit.cluster_clients import prepare, run_clients
 from integration.kit.clusters import Cluster, Member
 from integration.kit.deployed.deployment import SecureCluster
 from integration.kit.ordered_writes import OrderedWrites
-from integration.kit.releases import OTHER_BUILD, RELEASES, Release
+from integration.kit.releases import PREVIOUS
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
 SYSTEM = r.db("rethinkdb")
 TARGETS = SYSTEM.table("alert_targets")
-WITH_PEERS = RELEASES[RELEASES.index("827bca5c") :]
 OPERATIONS_PER_STEP = 200
 
 pytestmark = pytest.mark.release
 
 
-@pytest.fixture(params=[OTHER_BUILD] if OTHER_BUILD else RELEASES)
-def previous(request):
-    return [OTHER_BUILD] if OTHER_BUILD else Release(request.param).install()
-
-
-def accepts_atomic_queries(member):
-    with member.connect() as conn:
-        try:
-            return r.expr(True).run(conn, atomic=True)
-        except r.ReqlCompileError:  # version 0.1.0 does not know the option
-            return False
-
-
-def has_alerts(conn):
-    """`table_list` shows only the system tables that RethinkDB has."""
-    try:
-        TARGETS.count().run(conn)
-    except r.ReqlOpFailedError as error:
-        if "does not exist" not in error.message:
-            raise
-        return False
-    return True
+@pytest.fixture
+def previous():
+    return PREVIOUS.install()
 
 
 @contextmanager
@@ -71,21 +48,15 @@ def ordered_writes(member, rng):
         assert writes.finish() == ([], 0)
 
 
-def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, request):
-    is_early = request.node.callspec.params["previous"] in RELEASES[: RELEASES.index("96a89f8f")]
-    kind = Cluster if is_early else SecureCluster
-    with closing(kind(tmp_path, is_proxied=False, commands=[previous])) as cluster:
+def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
+    with closing(SecureCluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             prepare(conn)
             r.table_create("sequences").run(conn)
-            target = None
-            if has_alerts(conn):
-                TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
-                target = TARGETS.get("t").run(conn)
-                assert target
-        had_atomic_queries = accepts_atomic_queries(cluster.leader())
-        history, stop_clients = run_clients(4, cluster.members, rng.random(), has_only_hard_rows=is_early)
+            TARGETS.insert({"name": "t", "url": "https://alerts.invalid", "enabled": False}).run(conn)
+            target = TARGETS.get("t").run(conn)
+        history, stop_clients = run_clients(4, cluster.members, rng.random())
 
         def wait_for_load():
             goal = history.done + OPERATIONS_PER_STEP
@@ -101,28 +72,22 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous, requ
                 wait_for_load()
                 member.start(command=COMMAND)
                 cluster.wait_for_voters(3)
-                if not is_early:
-                    load.enter_context(ordered_writes(member, random.Random(rng.random())))
+                load.enter_context(ordered_writes(member, random.Random(rng.random())))
                 for leader in (member, last):  # in a mixed cluster, each version leads the other
                     cluster.make_leader(leader)
                     wait_for_load()
-                    if had_atomic_queries:
-                        assert accepts_atomic_queries(member)
-                    elif member is not last:
-                        with member.connect() as conn, pytest.raises(r.ReqlOpFailedError, match=last.name):
-                            r.table("rows").count().run(conn, atomic=True)
+                    with member.connect() as conn:
+                        assert r.expr(True).run(conn, atomic=True)
 
         assert history.added
         with cluster.leader().connect() as conn:
             history.check(conn)
-            assert not target or TARGETS.get("t").run(conn).items() >= target.items()
+            assert TARGETS.get("t").run(conn).items() >= target.items()
         row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
         for member in cluster.members:
             with member.connect() as conn:
                 wait_until(lambda conn=conn: history.added <= set(row_ids.run(conn)), f"all rows on {member.name}")
             assert "Traceback" not in member.process.output
-            with member.connect() as conn:
-                wait_until(lambda conn=conn: r.expr(True).run(conn, atomic=True), "atomic queries after the upgrade")
 
 
 @pytest.mark.parametrize("is_founder_old", [True, False], ids=["new joins old", "old joins new"])
@@ -134,7 +99,6 @@ def test_join_with_a_token_across_versions(tmp_path, previous, is_founder_old):
             assert r.table_create("t").run(conn)["tables_created"] == 1
 
 
-@pytest.mark.parametrize("previous", [OTHER_BUILD] if OTHER_BUILD else WITH_PEERS, indirect=True)
 def test_peers_of_both_versions_found_one_cluster(tmp_path, previous):
     secret = tmp_path / "secret"
     secret.write_text(secrets.token_hex(24))

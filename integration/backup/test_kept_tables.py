@@ -16,11 +16,9 @@ from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.damage import flip_bit, largest_file, make_rows, rows_directory
 from integration.kit.faults.patches import patched
-from integration.kit.releases import Release
-from integration.kit.server_watch import expect_exit
 from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND, StartupFailed
+from rewinddb.app.server_process import COMMAND
 
 pytestmark = [pytest.mark.own_vaults, pytest.mark.not_deployed("its servers are patched")]
 
@@ -399,20 +397,3 @@ def test_damaged_kept_table_is_never_revived(start, tmp_path):
     assert job(server.connect(), "restores", undrop="test.t")[1] is not None
     server.stop()
     assert "repair successful" in run_cli("repair", "--data-dir", server.data_dir).stdout
-
-
-def test_older_member_prevents_keeping_and_cannot_join_after_it(tmp_path):
-    older = Release("82ac714f").install()
-    with closing(Cluster(tmp_path, commands=[KEEPING, older], is_proxied=False)) as cluster:
-        leader, member = cluster.grow(2).members
-        fill(conn := leader.connect())
-        drop(conn)
-        assert not undrop(conn) and "older version" in leader.process.output
-        wait_until(lambda: rows_of(member.connect(), read_mode="outdated") == ROWS, "the copy")
-
-        member.process.stop()
-        member.start(command=KEEPING)
-        wait_until(lambda: drop(conn) or undrop(conn), "the upgraded member's report")
-        expect_exit("drop of a large table")
-        with pytest.raises(StartupFailed, match="drop of a large table"):
-            cluster.add(command=older)

@@ -301,15 +301,11 @@ class Administrator(Client):
         self._do(table, key, Act.READ, lookup(table, key), READS[table], read_mode=mode)
 
 
-def run_clients(number, members, seed, has_only_hard_rows=False):
-    """Starts clients. Returns their history and a function that stops them.
-
-    `has_only_hard_rows` leaves out soft writes and the catalog, for which early releases guarantee less.
-    """
+def run_clients(number, members, seed):
+    """Starts clients. Returns their history and a function that stops them."""
     history = History()
-    clients = [Client(n, members, history, seed, 0 if has_only_hard_rows else n % 3 / 2) for n in range(number)]
-    if not has_only_hard_rows:
-        clients += [Administrator(number + n, [member], history, seed, 0) for n, member in enumerate(members * 2)]
+    clients = [Client(n, members, history, seed, n % 3 / 2) for n in range(number)]
+    clients += [Administrator(number + n, [member], history, seed, 0) for n, member in enumerate(members * 2)]
     for client in clients:
         client.start()
 

@@ -16,6 +16,7 @@ import socket
 import ssl
 import struct
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -337,6 +338,14 @@ class Cluster:
             self.add(*flags, **options)
         self.wait_for_voters(count)
         return self
+
+    def restart(self, **options):
+        """Stops the servers that run, starts all at once, and waits until all vote."""
+        with ThreadPoolExecutor(len(self.members)) as pool:
+            running = [member.process for member in self.members if member.is_up]
+            assert not any(pool.map(lambda process: process.stop(), running)), self.output()
+            list(pool.map(lambda member: member.start(**options), self.members))
+        self.wait_for_voters(len(self.members))
 
     def next_name(self):
         return f"s{len(self.members) + len(self.removed) + 1}"

@@ -1,7 +1,6 @@
 """The released commits, and their installation from git history into build/releases/."""
 
 import fcntl
-import os
 import shutil
 from typing import NamedTuple
 
@@ -12,12 +11,9 @@ from integration.kit.installation import CONSTRAINTS, install_quickly, run
 
 RELEASES = (
     "e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd", "9e141138", "2b62f65e", "96a89f8f", "62cc611e",
-    "82ac714f", "a6e43c4c",
+    "82ac714f", "a6e43c4c", "da068a44",
 )  # fmt: skip
-"""Oldest first. Every later build opens what they stored, and runs in a cluster with them."""
-
-OTHER_BUILD = os.environ.get("REWINDDB_PREVIOUS")
-"""A `rewinddb` executable that the rolling upgrade uses in place of the releases."""
+"""Oldest first. Every later build opens what they stored."""
 
 
 class Release(NamedTuple):
@@ -50,3 +46,7 @@ class Release(NamedTuple):
                 done.touch()
         # The first releases have top-level packages, such as `server`, which this checkout must not shadow.
         return ["env", "PYTHONPATH=", "PYTHONSAFEPATH=1", str(directory / "env/bin/rewinddb")]
+
+
+PREVIOUS = Release(RELEASES[-1])
+"""The only release that runs in one cluster with this build."""

@@ -61,7 +61,8 @@ class Machine:
 class Guide:
     """The reader's machines and Python session. The test steps in `steps/` use this object as `guide`."""
 
-    def __init__(self, directory, monkeypatch, cleanup, checks_outputs=True):
+    def __init__(self, directory, monkeypatch, cleanup, checks_outputs=True, manual=ROOT):
+        self._manual = manual  # the directory of the README
         self.directory, self.cleanup, self._checks_outputs = directory, cleanup, checks_outputs
         self.output = ""  # of the last command
         self.result = None  # of the last Python expression
@@ -128,7 +129,7 @@ class Guide:
         wait_until(lambda: self._bash(command, machine).returncode == 0, f"exit code 0 of `{command}`")
 
     def commands_in_tables(self):
-        return COMMAND_IN_TABLE.findall((ROOT / self.page).read_text(encoding="utf-8"))
+        return COMMAND_IN_TABLE.findall((self._manual / self.page).read_text(encoding="utf-8"))
 
     @cached_property
     def s3(self):
@@ -187,7 +188,7 @@ class Guide:
         elif block.is_run and block.language == "python":
             stream = io.StringIO()
             self.names["print"] = partial(print, file=stream)
-            self._python(self._localize(block.code), block.line, ROOT / self.page)
+            self._python(self._localize(block.code), block.line, self._manual / self.page)
             self._printed = stream.getvalue()
         elif block.is_run:
             for machine, command, shown in block.transcript():

@@ -10,15 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from integration.kit.releases import OTHER_BUILD, Release
 from integration.kit.waiting import wait_until
 from integration.manual.production_site import MEMBERS, SERVERS, THIS_BUILD, Site
 from tests.manual.code_blocks import read_blocks
 
 pytestmark = pytest.mark.needs("networks", "openssl", "root", "rsync", "setpriv")
-
-VERSION_0_6 = Release("96a89f8f")
-LOGIN_OF_0_6 = "--password-file /etc/rewinddb/password --tls-cert /etc/rewinddb/ca.pem"
 
 
 def section(heading, page="docs/deployment.md"):
@@ -74,14 +70,13 @@ def rotate(site):
         assert certificate in site.type("safe", f"openssl s_client -connect {name}.example.org:28015")
 
 
-def change_version(site, version, program, settings):
-    site.programs[version] = program
+def upgrade(site):
+    site.programs["new"] = THIS_BUILD
     steps = section("Upgrading", "docs/upgrading.md")[1]
     for name in reversed(MEMBERS):
-        site.path(name, "etc/rewinddb.yaml").write_text(settings)
-        site.follow(replace(steps, code=steps.code.replace("VERSION", version)), each=[name])
+        site.follow(replace(steps, code=steps.code.replace("VERSION", "new")), each=[name])
         wait_for_writes(site, [name])
-        site.type(name, f"rewinddb status {LOGIN_OF_0_6}")
+        site.type(name, "rewinddb status")
 
 
 def lose_everything_and_recover(site):
@@ -100,16 +95,14 @@ def lose_everything_and_recover(site):
 @pytest.mark.timeout(1200)
 @pytest.mark.no_recovery_check("the story recovers twice")
 def test_first_week(site):
-    previous = Path(OTHER_BUILD or VERSION_0_6.install()[-1])
     deploy(site)
     assert not lost_writes(site)
     assert_protected(site)
     rotate(site)
 
     settings = site.path("db1", "etc/rewinddb.yaml").read_text()
-    change_version(site, "0.6.0", previous, settings.partition("\nbackup:")[0])  # as "Downgrading" says
-    site.type("db1", f"rewinddb backup {LOGIN_OF_0_6}")
-    change_version(site, "new", THIS_BUILD, settings)
+    site.type("db1", "rewinddb backup")
+    upgrade(site)
 
     switch_over, fail_back = section("Switch over and fail back")
     site.follow(*section("Install"), *section("Add a standby"), switch_over, each=["standby"])

@@ -10,7 +10,6 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, branch_port_flags
-from integration.kit.releases import Release
 from integration.kit.waiting import wait_until
 
 DB, TABLE = r.db("test"), r.table("t")
@@ -144,18 +143,6 @@ def test_follower_serves_its_stream_until_it_is_cut_off_or_gets_a_snapshot(tmp_p
         cluster.isolate(follower)
         with pytest.raises(errors.ReqlOpFailedError):
             read_puts(stream, 1)
-
-
-def test_stream_needs_a_leader_after_version_0_6_0(tmp_path):
-    with closing(Cluster(tmp_path)) as cluster:
-        older, newer = cluster.add(command=Release("96a89f8f").install()), cluster.add()
-        cluster.wait_for_voters(2)
-        r.table_create("t").run(older.connect())
-        assert "0.6.0" in run_cli("changes", "test", "-c", f"127.0.0.1:{newer.driver_port}", expect=1).stderr
-        cluster.make_leader(newer)
-        position = read_puts(DB.changes().run(older.connect()), 0)["position"]
-        fill(older.connect(), 1)
-        assert read_puts(DB.changes(resume_after=position).run(older.connect()), 10)["position"] != position
 
 
 @pytest.mark.not_deployed("it stops its server")

@@ -12,19 +12,17 @@ from rethinkdb import errors, r
 
 from integration.kit.branches import enter
 from integration.kit.cli import run_cli
-from integration.kit.clusters import Cluster, Member
+from integration.kit.clusters import Cluster
 from integration.kit.cutovers import Front, compare, cut_over, make_shop, prepared
 from integration.kit.replication import SHOP, source  # noqa: F401 - a fixture
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
 from integration.reql.test_atomic import clients, fail_over_twice, run
-from rewinddb.app.server_process import StartupFailed
 from rewinddb.backup.recovery.queries.undo_targets import MAX_LISTED
 
 T, CLOCK = r.table("t"), r.table("clock")
 PAST, FUTURE = r.epoch_time(1), r.epoch_time(1 << 33)
 RUNNING, PAUSED = ({"unique_indexes": ["u"], "expiry": {"index": "at", "paused": paused}} for paused in (False, True))
-OLDER_SERVER = "import rewinddb.model.features as f; f.GATED_FEATURES = (); from rewinddb.cli.main import main; main()"
 
 
 def constraints(conn, table=T):
@@ -234,40 +232,6 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
             leader.kill()
         wait_until(lambda: run(cluster, big.index_status("u")[0]["ready"]), "the new leader to complete the build")
         assert wait_until(lambda: run(cluster, big.insert({"u": 7})), "a write")["errors"] == 1
-
-
-@pytest.mark.extended
-def test_older_server_cannot_join_once_a_table_has_a_unique_index(tmp_path):
-    with closing(Cluster(tmp_path, "--readers", "0", is_proxied=False).grow(1)) as cluster:
-        run(cluster, r.expr([r.table_create("t"), T.index_create("u", unique=True)]))
-        with pytest.raises(StartupFailed, match="The cluster uses unique indexes"):
-            Member(cluster, "old").start("--join", cluster.invite(), command=(sys.executable, "-c", OLDER_SERVER))
-        assert len(cluster.rows()) == 1
-
-
-@pytest.mark.extended
-def test_downgraded_member_is_an_issue_in_either_role_and_does_not_prevent_an_undo(tmp_path):
-    issues = SYSTEM.table("current_issues").filter({"type": "older_members"})["info"].pluck("feature", "servers")
-    with closing(Cluster(tmp_path, "--readers", "0", is_proxied=False).grow(2)) as cluster:
-        run(cluster, r.expr([r.table_create("t"), T.index_create("u", unique=True)]))
-        current, older = cluster.members
-        older.kill()
-        older.start(command=(sys.executable, "-c", OLDER_SERVER))
-
-        def is_reported_under(leader):
-            run(cluster, SYSTEM.table("members").get(leader.id).update({"is_leader": True}))
-            expected = [{"feature": "unique indexes", "servers": [older.name]}]
-            return cluster.leader() is leader and run(cluster, issues.distinct()) == expected
-
-        wait_until(lambda: is_reported_under(older), "the issue while the older member leads")
-        wait_until(lambda: is_reported_under(current), "the issue while it follows")
-        with current.connect() as conn:
-            T.insert({"id": 1}).run(conn)
-            assert done(conn, "undos", user="admin", since="-1h")["deleted"] == 1
-
-        older.kill()
-        older.start()
-        wait_until(lambda: run(cluster, issues.is_empty()), "the end of the issue")
 
 
 def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):  # noqa: F811

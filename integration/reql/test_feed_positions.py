@@ -7,7 +7,6 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.app.test_failover import TABLE, follow, on, primary, promote, put, url  # noqa: F401  (fixtures)
-from integration.kit.releases import Release
 from integration.kit.vaults import shipped
 
 # ruff: noqa: F811
@@ -107,27 +106,3 @@ def test_position_is_refused_if_the_promotion_erased_rows(primary, follow):
     _, conn = promote(standby, "--to", f"index:{commit['log_index']}")
     assert TABLE.is_empty().run(conn)
     assert_refused(conn, before)
-
-
-@pytest.mark.not_deployed("it upgrades its server")
-def test_positions_of_version_0_5_0_survive_the_upgrade(start):
-    release = Release("2b62f65e").install()
-    queries = [TABLE, TABLE.get(1), TABLE.filter({"id": 1}), TABLE.get_all(1).union(TABLE.get_all(2))]
-    server = start(command=release)
-    conn = server.connect()
-    r.table_create("t").run(conn)
-    positions = [position(conn, query) for query in queries]
-    put(conn, "before", 1)
-    assert server.stop() == 0
-
-    server = start()
-    conn, expected = server.connect(), [(1, None, "before"), (1, "before", "after")]
-    newer = position(conn)
-    put(conn, "after", 1)
-    for query, after in zip(queries, positions, strict=True):
-        assert missed(conn, after, query) == expected
-    assert server.stop() == 0
-
-    conn = start(command=release).connect()
-    assert missed(conn, positions[0]) == expected
-    assert_refused(conn, newer)

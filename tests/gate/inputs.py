@@ -57,10 +57,7 @@ class Tree:
         return _digest(self._shared, [(name, self._leaves[name]) for name in sorted(self.read_by(file, patterns))])
 
     def change_times(self, files, patterns=()):
-        """For `is_any_touched`: the times of the inputs that all jobs share, and of the others by job.
-
-        The paths are absolute, because the previous release's tests run in another directory.
-        """
+        """For `is_any_touched`: the times of the inputs that all jobs share, and of the others by job."""
 
         def times(names):
             return {str(Path(name).absolute()): self._change_times[name] for name in names}

@@ -108,10 +108,9 @@ def test_unit_tests_never_sleep():
 
 
 def test_no_xfail():
-    """A test passes, or it is skipped with a reason that the run prints. Only a released test cannot be corrected."""
-    own = (path for path in TESTS if not path.match("previous_release/selection.py"))
+    """A test passes, or it is skipped with a reason that the run prints."""
     assert_none(
-        [location(path) for path in own if re.search(r"pytest\.(mark\.)?xfail", path.read_text(encoding="utf-8"))]
+        [location(path) for path in TESTS if re.search(r"pytest\.(mark\.)?xfail", path.read_text(encoding="utf-8"))]
     )
 
 

@@ -4,7 +4,6 @@ import re
 from fnmatch import fnmatchcase
 
 from integration import ROOT
-from integration.previous_release.refusals import REFUSALS
 from integration.suites import EXTENDED, LONGEST, REAL_STARTS, SLOW_RESTARTS
 
 
@@ -17,8 +16,3 @@ def test_every_pattern_matches_an_integration_test():
     patterns = [*EXTENDED, *LONGEST, *REAL_STARTS, *SLOW_RESTARTS]
     by_name = [pattern for pattern in patterns if not pattern.endswith("]")]  # the others select a parameter
     assert [pattern for pattern in by_name if not any(fnmatchcase(test, pattern) for test in tests)] == []
-
-
-def test_every_new_refusal_names_a_test_of_its_healthy_case():
-    source = (ROOT / "integration/previous_release/test_healthy_cases.py").read_text(encoding="utf-8")
-    assert [name for name in REFUSALS if f"def {name}(" not in source] == []

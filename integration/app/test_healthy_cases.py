@@ -1,4 +1,4 @@
-"""The nearest healthy case of each refusal, in `refusals.py` or of an earlier release, passes under steady writes.
+"""The nearest healthy case of each refusal passes under steady writes.
 
 A check that compares two moving things, such as a listing and the log, can pass when idle and fail under load.
 """
@@ -21,7 +21,7 @@ from integration.kit.damage import flip_bit, largest_file, rows_directory
 from integration.kit.deployed.deployment import VAULT, Deployment
 from integration.kit.faults.patches import patched
 from integration.kit.proxied_source import Proxy
-from integration.kit.releases import RELEASES, Release
+from integration.kit.releases import PREVIOUS
 from integration.kit.standbys import Standby
 from integration.kit.steady_writes import steady_writes
 from integration.kit.stores import BUCKET, s3  # noqa: F401
@@ -469,5 +469,5 @@ def test_last_release_joins_after_the_drop_of_a_small_table(tmp_path):
         with steady_writes(leader.connect, EVENTS) as keys:
             CARTS.insert(r.range(5000).map(lambda n: {"id": n})).run(conn)
             r.table_drop("carts").run(conn)
-            older = cluster.add(command=Release(RELEASES[-1]).install())
+            older = cluster.add(command=PREVIOUS.install())
         assert keys_in(older.connect()) == set(keys)
