@@ -4,8 +4,7 @@
     restore_archive, imports, loader, write_order      writing rows to a server
     schema, accounts, cleanup                          creating tables, indexes and users; cleanup after a failure
     archive_format, codec, tar_reader, tar_writer      the archive format
-    table_files, file_types, text_decoder, encodings   finding, recognizing and decoding users' files
-    western_spelling                                   telling Windows-1252 from other code pages
+    table_files, file_types, text_decoder              finding, recognizing and decoding users' files
     json_splitter, wrapped_rows, csv_*, projection     parsing JSON and CSV, and selecting fields
     index_rebuild                                      rebuilding outdated indexes
     server_versions, stored_functions                  index and hook functions across server versions

@@ -8,7 +8,6 @@ first row has only words and years, and a JSON record whose only field is a list
 import csv
 import io
 import json
-import re
 from dataclasses import dataclass
 
 WESTERN = ("windows-1252", "windows-1252", "cp850", "mac-roman", "iso-8859-15")
@@ -57,11 +56,8 @@ class SavedTable:
     def ambiguities(self):
         """Maps the note about each known other reading of the file to the options that avoid it."""
         text, found = self.data.decode(self.encoding), {}
-        words = set(re.findall(r"[^\x00-\x7f]+", text))
-        if self.encoding in ("cp850", "cp857") and words == {"¥"}:
-            found["is read as windows-1252"] = {"encoding": self.encoding}  # ¾ in Windows-1252
-        if not self.encoding.startswith("utf") and len(words) == 1 and "\n" not in text:
-            found["is read as mac-roman"] = {"encoding": self.encoding}
+        if self.encoding == "shift_jis" and "£" in text:  # Windows has the same byte pair for the full-width sign
+            found["is read as cp932"] = {"encoding": self.encoding}
         has_commas = all("," in line for line in text.splitlines() if line)
         if self.layout.get("delimiter", ",") != "," and '"' in text and has_commas:
             found["is read with the delimiter ','"] = self.layout

@@ -12,12 +12,11 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from rewinddb.dump.driver_client import ConnectionParams
-from rewinddb.dump.formats.encodings import detect_encoding
 from rewinddb.dump.imports import ImportOptions, read_rows
 from rewinddb.dump.table_files import describe_file
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.selection import TableName
-from tests.dump.saved_tables import SCRIPTS, UNITS, WESTERN, saved_table
+from tests.dump.saved_tables import saved_table
 from tests.example_counts import examples
 
 TABLES_PER_EXAMPLE = 10
@@ -56,18 +55,6 @@ def test_only_known_ambiguities_are_misread(tmp_path_factory, rng_seed):
     rng = Random(rng_seed)
     for _ in range(TABLES_PER_EXAMPLE):
         is_imported(saved_table(rng), tmp_path_factory.getbasetemp())
-
-
-@pytest.mark.slow
-def test_western_text_from_excel_is_rarely_refused():
-    rng, outcomes = Random(2), Counter()
-    for words in (words.split() for words, encodings in SCRIPTS.items() if encodings == WESTERN):
-        for _ in range(20):
-            text = "\r\n".join([f"name ({rng.choice(UNITS)})", *rng.sample(words, rng.randint(1, 3))])
-            if not text.isascii():
-                found = detect_encoding(text.encode("windows-1252"))
-                outcomes[found.is_clear and "windows-1252" in found.candidates[0].encodings] += 1
-    assert outcomes[False] < outcomes.total() / 10
 
 
 @pytest.mark.slow

@@ -61,7 +61,7 @@ def test_format_follows_file_name_and_options(load, name, content, flags):
         ("t.json", '[{"id": 1e400}]', [], "infinity"),
         ("t.ndjson", "", [], "The file t.ndjson is empty."),
         ("t.csv", "id;a\n1;2\n", ["--delimiter", "|"], "--delimiter ';'"),
-        ("t.csv", b"id\nPlze\xf2\n", [], "--encoding windows-1252"),
+        ("t.csv", b"id\nPlze\xf2\n", [], "--encoding windows-1250"),
         ("t.json", '[{" ID": 1}]', ["--pkey", "id"], "No row of t.json has the field 'id'. Use --pkey ' ID'."),
         ("t.json", '[{"id": "too long"}]', ["--max-document-size", 10], "has a row of"),
     ],
