@@ -91,7 +91,6 @@ nav:
       - System tables: docs/system-tables.md
       - Fields of system tables: docs/fields.md
       - Undo rules: docs/undo-rules.md
-      - Script rules: docs/script-rules.md
       - Succession: docs/succession.md
       - Issue types: docs/issues.md
       - Metrics: docs/metrics.md

@@ -24,7 +24,7 @@ from rewinddb.cli.querying.query_output import FORMATS, print_result
 from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import ScriptText
 from rewinddb.cli.querying.scripts.runner import Script
-from rewinddb.cli.querying.shell import Shell, warn_of_unsent_writes
+from rewinddb.cli.querying.shell import Shell
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import parse_duration_ms
@@ -62,7 +62,7 @@ def query(text: str, spreadsheet: bool, **flags: Any) -> None:
             show = partial(print_result, form=None if output.quiet else form, for_spreadsheet=spreadsheet)
             script = Script(session, show, is_shell=False)
             text = sys.stdin.read() if text == "-" else text
-            with warn_of_unsent_writes(script), explaining_errors(session, text, "--db"):
+            with explaining_errors(session, text, "--db"):
                 script.run(ScriptText().take(text))
 
 

@@ -16,7 +16,6 @@ from rethinkdb.ast import Changes, Repl, ReQLDecoder, RqlQuery
 from rethinkdb.errors import ReqlError
 from rethinkdb.net import Cursor
 
-from rewinddb.cli.querying.scripts.source_texts import SourceTexts
 from rewinddb.cli.querying.scripts.terms import contains
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
@@ -50,7 +49,6 @@ class QuerySession:
         self.db = db
         self.names: dict[str, Any] = {"r": r, "conn": self, "true": True, "false": False, "null": None}
         self.names["__name__"] = "__main__"
-        self.texts = SourceTexts()
         Repl.set(self)
 
     def use(self, db: str) -> None:

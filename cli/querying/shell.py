@@ -9,9 +9,7 @@ import select
 import signal
 import sys
 import time
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
 from functools import partial
 from typing import Any, Final
 
@@ -41,23 +39,6 @@ A block runs after a blank line. Alt-Enter adds a line without running anything.
   \\use DB          change the default database
   \\format FORMAT   {", ".join(FORMATS)}
   \\q               quit, as Ctrl-D does"""
-
-
-@contextmanager
-def warn_of_unsent_writes(script: Script) -> Iterator[None]:
-    """Warns when the script ends or exits by itself. An error is reported alone."""
-    try:
-        yield
-    except SystemExit:
-        _warn(script)
-        raise
-    _warn(script)
-
-
-def _warn(script: Script) -> None:
-    counts = sorted(Counter(script.writes.unsent.values()).items())
-    if writes := ", ".join(f"`{name}` in line {line}" + f" ({n} times)" * (n > 1) for (line, name), n in counts):
-        click.echo(f"Warning: these writes were built, but have not run: {writes}.", err=True)
 
 
 class Shell:
@@ -95,13 +76,12 @@ class Shell:
         self._session.take_waited_s()  # of an input that failed
         script = Script(self._session, self._show, is_shell=True)
         try:
-            with warn_of_unsent_writes(script):
-                for part, is_last in parts:
-                    first_line = text.next_line
-                    with explaining_errors(self._session, part, "\\use"):
-                        script.run(text.take(part, is_last=is_last), first_line, is_last=is_last)
-                    self._report_time()
-                    sys.stdout.flush()  # the writer of the pipe may be waiting for what the script has printed
+            for part, is_last in parts:
+                first_line = text.next_line
+                with explaining_errors(self._session, part, "\\use"):
+                    script.run(text.take(part, is_last=is_last), first_line, is_last=is_last)
+                self._report_time()
+                sys.stdout.flush()  # the writer of the pipe may be waiting for what the script has printed
         except RewindError as error:
             click.echo(f"Error: {escape_indented(str(error))}", err=True)
             return EXIT_FAILED

@@ -275,9 +275,9 @@ def test_paste_is_parsed_whole(server, shop, tmp_path, paste):
     terminal.enter(paste.format('if False:\r\tpass\r\r\tr.table("people").delete()\r6 * 7'), "42\r\n")
     terminal.enter(paste.format('r.table("people").delete()\r)'), "Nothing was run")
     terminal.enter(paste.format('    r.table("people").delete()'), "unexpected indent")
-    terminal.enter('wipe = r.table("people").delete()\r', "have not run")
+    terminal.enter('wipe = r.table("people").delete()\r', "never sent")
     assert r.table("people").count().run(shop) == 2
-    terminal.enter("wipe\r", "deleted")
+    terminal.enter("wipe.run()\r", "deleted")
     assert r.table("people").count().run(shop) == 0
     terminal.quit()
 

@@ -81,25 +81,22 @@ STOPPED = {
     "empty = t.is_empty()\nif empty:\n    pass": "no truth value",
     "if r.expr(False):\n    pass": "no truth value",
     'where = None\nfor n in (0, 3):\n    where = where or r.row["n"] == n': "no truth value",
+    "row = t.get(1)\nif row is not None:\n    pass": "`is` would test the ReQL term",
+    'count = t.count()\nt.insert({"id": f"n{count}"})': "source text",
     't.filter(lambda row: not isinstance(row["n"], int)).delete()': "`isinstance` would test the ReQL term",
     'tables = {"a": t}\nif tables["a"].get(1) is None:\n    pass': "`is` would test the ReQL term",
     'def has(row):\n    x = row["x"]\n    return x is not None\nt.filter(has).delete()': "Line 4: `is` would",
     """t.update(lambda row: {"n": f"#{row['n']}"})""": "source text",
     't.update({"n": "#%s" % r.row["n"]})': "source text",
-    't.update(lambda row: {"n": "".join(map(str, [row["n"] + 1]))})': "to text",
+    't.update(lambda row: {"n": "".join(map(str, [row["n"] + 1]))})': "source text",
     't.insert({"id": str(r.uuid())})': "source text",
     't.insert({"id": "n{}".format(t.count())})': "source text",
     "def change(row):\n    t.delete()\n    return {}\nt.update(change)": "Line 3: This query would not run",
     "(t.get(key).delete() for key in [0])": "generator would not run",
     "t.get(0).delete": "not called",
-    "def same(q):\n    return q\ndef wipe():\n    return t.delete()\nsame(wipe())": "Line 6: This call returns a write",
-    "def same(q):\n    return q\n[same(t.delete()) for _ in [1]]": "This call returns a write",
-    '{"a": t.delete()}.get("a")': "This call returns a write",
-    "def wipe():\n    if True:\n        return t.delete()\n    t.skip(0).delete().run()\nwipe()": "This call returns",
-    f"{DRY_RUN}result = apply(t.delete())\nresult": "decides whether it runs",
-    "w = t.delete()\nresult = w if True else w.run()\nresult": "decides whether it runs",
-    "w = t.delete()\nif True:\n    result = w\nelse:\n    result = w.run()\nresult": "decides whether it runs",
-    "done = [w if True else w.run() for w in [t.delete()]]\ndone": "decides whether it runs",
+    "def wipe():\n    return t.delete()\nwipe()": "never sent: `delete` in line 3",
+    '{"a": t.delete()}.get("a")': "never sent",
+    f"{DRY_RUN}apply(t.delete())['deleted']": "never sent",
     f"result = {DUPLICATE}.run()": "Line 2: 1 write failed",
     f"result = {DUPLICATE}.run()\nresult = t.delete().run()\nprint(result)": "Line 2: 1 write failed",
     f"def put():\n    result = {DUPLICATE}.run()\nput()\nresult = 1\nprint(result)": "Line 3: 1 write failed",
@@ -128,29 +125,20 @@ def test_mistakes_in_a_branch_are_refused_when_they_are_reached(server, conn, ta
 
 def test_refusal_says_how_many_writes_have_run(server, conn, table):
     start = "t.get(0).delete()\nt.count()\nt.get(3).delete().run()\n"
-    assert "Nothing was run" in run_text(server, f"{start}t.get(0) is None", expect=1).stderr
-    assert table.count().run(conn) == 4
     assert "already run 2 writes" in run_text(server, f"{start}row = t.get(0)\nrow is None", expect=1).stderr
     assert table.count().run(conn) == 2
 
 
-def test_cached_write_does_not_run_twice(server, conn, table):
-    add = 'import functools\n@functools.cache\ndef add():\n    return t.get(0).update({"n": r.row["n"] + 1})\n'
-    assert "Add .run()" in run_text(server, f"{add}for _ in range(2):\n    add()", expect=1).stderr
-    assert table.get(0)["n"].run(conn) == 1
-
-
-def test_inputs_of_a_prompt_share_functions_and_source_texts(server, conn, table):
+def test_inputs_of_a_prompt_share_functions_and_writes(server, conn, table):
     with closing(QuerySession(ConnectionParams(host="127.0.0.1", port=server.port), "test", {})) as session:
 
         def enter(text):
             Script(session, lambda value: None, is_shell=True).run(text)
 
         enter('def remove(key):\n    return [r.table("t").get(key).delete()]')
-        enter('count = r.table("t").count()\nkey = f"n{count}"')
-        enter("remove(0)")
-        with pytest.raises(BadSetting, match="source text"):
-            enter('r.table("t").insert({"id": key})')
+        with pytest.raises(BadSetting, match="never sent"):
+            enter("later = remove(0)")
+        enter("r.expr(later)")
     assert table.order_by("id").run(conn) == ROWS[1:]
 
 
@@ -163,9 +151,8 @@ ACCEPTED = {
     "r.expr([]).for_each(lambda key: t.get(key).delete()).count()": "0\n",
     "for n in (1, 2):\n\n    t.count() + n": "5\n6\n",
     "\\format ndjson\nr.expr([1, 2, 3])[r.expr(1) : r.expr(2)]\nquit\nt.delete()": "2\n",
-    'if __name__ == "__main__":\n    print(t.get(0))': "r.table('t').get(0)\n",
-    'steps = [t.count()]\nf"{steps[0]}: {steps[0] is None}"': "r.table('t').count(): False\n",
-    'def rows(where=None):\n    return t.filter(where) if where else t\nrows(r.row["n"] > 3).count()': "2\n",
+    'if __name__ == "__main__":\n    print(t)': "r.table('t')\n",
+    'def rows(where):\n    return t.filter(where) if where is not None else t\nrows(r.row["n"] > 3).count()': "2\n",
     'def top(table, key):\n    return (table or t).order_by(key or "id")[0]["id"]\ntop(t, r.desc("n"))': "9\n",
     'exec("key = 3")\nt.get(key)["n"]': "3\n",
 }
@@ -179,8 +166,11 @@ def test_deliberate_scripts_are_not_refused(server, conn, table):
 
 
 SKIPPED = {
-    f"{DRY_RUN}for key in (0, 3):\n    apply(t.get(key).delete())": "`delete` in line 5 (2 times).",
-    "for key in (0, 3):\n    q = t.get(key).delete()\n    q if True else q.run()": "`delete` in line 3 (2 times).",
+    "w = t.delete()\nw": "`delete` in line 2.",
+    "w = t.delete()\nw['deleted']": "`delete` in line 2.",
+    f"{DRY_RUN}result = apply(t.delete())\nresult": "`delete` in line 4.",
+    f"{DRY_RUN}for key in (0, 3):\n    apply(t.get(key).delete())": "`delete` in line 5.",
+    "for key in (0, 3):\n    q = t.get(key).delete()\n    q if True else q.run()": "`delete` in line 3.",
     "[q.run() if False else q for q in [t.delete()]]": "`delete` in line 2.",
     "def go(q):\n    q.run()\nt.delete() if True else go(t.delete())": "`delete` in line 4.",
     f"{DRY_RUN}def wipe():\n    return apply(t.delete())\nwipe()": "`delete` in line 5.",
@@ -193,54 +183,22 @@ SKIPPED = {
 
 
 @pytest.mark.parametrize("command", [("shell",), ("query", "-")])
-def test_skipped_writes_are_listed(server, conn, table, command):
+def test_write_that_is_never_sent_is_an_error(server, conn, table, command):
     for text, writes in SKIPPED.items():
-        assert run_text(server, text, command).stderr.endswith(f"have not run: {writes}\n"), text
+        assert f"never sent: {writes}" in run_text(server, text, command, expect=(1, 2)).stderr, text
     assert table.order_by("id").run(conn) == ROWS
 
 
-def test_function_that_only_builds_a_write_is_a_query(server, conn, table):
-    text = """
-def remove(key):
-    query = t.get(key)
-    query = query.delete()
-    return query
-def last():
-    print("removing")
-    return remove(9)
-for key in (0, 3):
-    remove(key)
-last()
-"""
-    assert run_text(server, text, ("query", "-")).stderr == ""
-    assert table["id"].coerce_to("array").run(conn) == [6]
+def test_queued_writes_may_be_sent_later(server, conn, table):
+    text = "plan = []\ndef add(q):\n    plan.append(q)\n    return q\n"
+    text += "add(t.get(0).delete())\nadd(t.get(3).delete())\n"
+    run_text(server, f"{text}t.get(6).delete()\nfor write in plan:\n    write.run()")
+    assert list(table["id"].run(conn)) == [9]
 
 
-def test_builder_may_have_guards_and_run_other_queries(server, conn, table):
-    text = """
-def move(key):
-    if t.get(key).run() is None:
-        return
-    t.insert({"id": key + 100}).run()
-    try:
-        return t.get(key).delete()
-    finally:
-        pass
-for key in (0, 1, 3):
-    move(key)
-"""
-    assert run_text(server, text, ("query", "-")).stderr == ""
-    assert table.order_by("id")["id"].run(conn) == [6, 9, 100, 103]
-
-
-def test_imported_function_is_judged_by_its_text(server, conn, table, tmp_path):
-    builder = "def remove(t, key):\n    return t.get(key).delete()\n"
-    (tmp_path / "row_steps.py").write_text(f"{DRY_RUN}{builder}def same(q):\n    return q\n")
-    start = f"import functools, runpy\nglobals().update(runpy.run_path({str(tmp_path / 'row_steps.py')!r}))\n"
-    assert "have not run" in run_text(server, f"{start}apply(remove(t, 9))").stderr
-    assert "Add .run()" in run_text(server, f"{start}same(remove(t, 9))", expect=1).stderr
-    assert run_text(server, f"{start}for key in [0]:\n    remove(t, key)\nfunctools.partial(remove, t)(3)").stderr == ""
-    assert table.order_by("id")["id"].run(conn) == [6, 9]
+def test_query_may_start_from_a_call_and_stand_in_a_list(server, conn, table):
+    run_text(server, "row = lambda key: t.get(key)\n[row(key).delete() for key in (0, 3)]\n{'a': (row(6).delete(),)}")
+    assert list(table["id"].run(conn)) == [9]
 
 
 def test_margin_leaves_strings_alone(server):

@@ -2,7 +2,7 @@
 
 Each has two texts. `typed` is what a user enters. `reference` is the same program for the official driver: it runs
 every query, and passes each result that it does not handle to `checked`, which raises on a failed write. Where `typed`
-has a mistake that must be refused, `reference` calls `refused`, and does so first if the text proves it.
+has a mistake that must be refused, `reference` calls `refused`.
 Both use the variable `t`, a table with `ROWS`.
 """
 
@@ -28,7 +28,6 @@ class Language:
     loops: list[str]
     jumps: list[str]
     mistakes: list[str]
-    is_prechecked: bool = False  # a mistake at the top level is refused before anything runs
 
 
 PYTHON = Language(
@@ -54,15 +53,13 @@ PYTHON = Language(
         'WRITE["inserted"]',
         "WRITE.do(lambda _: 1)",
         'r.expr({"a": [WRITE]})',
-        "VAR = WRITE; VAR",
     ],
     statements=[
         "total += NUMBER",
         'total += t.sum("n").run(conn) % 7',
         'total += WRITE.run(conn)["errors"]',
         'total += WRITE["inserted"].run(conn)',
-        "VAR = WRITE\ntotal += len(f'{VAR}') > 0",
-        "def VAR(write):\n    return write if total % 2 else write.run(conn)['errors']\nVAR(WRITE)",
+        "def VAR(write):\n    return write.run(conn)['errors']\nVAR(WRITE)",
     ],
     blocks=[
         "if NUMBER > 2:\nBODY",
@@ -77,9 +74,8 @@ PYTHON = Language(
         't.filter(lambda row: row["n"] in [1, 2]).delete()',
         't.filter(lambda row: row["n"] is not None).delete()',
         "if t.is_empty(): t.delete()",
-        "(lambda write: write)(WRITE)",
+        "(lambda write: write)(WRITE); t.delete()",
     ],
-    is_prechecked=True,
 )
 
 JAVASCRIPT = Language(
@@ -154,8 +150,6 @@ class RandomScript:
         self._language, self._rng, self._names = language, Random(seed), 0
         self._mistake_rate = 0.1 if seed % 4 == 0 else 0
         lines = [(language.start, language.start), *self._block(0, [], is_loop=False)]
-        if language.is_prechecked and any(reference == language.refused for _, reference in lines):
-            lines.insert(0, ("", language.refused))
         self.typed, self.reference = ("\n".join(side) + "\n" for side in zip(*lines, strict=True))
 
     def _block(self, depth, counters, is_loop):

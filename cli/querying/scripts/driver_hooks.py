@@ -1,114 +1,83 @@
-"""Patches the driver's term classes while a script runs, to see its writes and their failures.
+"""Patches the driver's term classes while a script runs, to see its writes and to refuse misused terms.
 
 The driver has no extension point for this. Patching the classes also covers the modules that a script imports, and the
-connections that it opens itself.
-
-    source text                   hook                  purpose
-    table.insert(row)             init                  lists the write as unsent
-    any term with arguments       _recording_origin     records the call that built it, for `origins`
-    query.run()                   run                   watches the result of a write for errors
-    the driver serializes it      build                 takes each write in the query off that list
-    if query:                     _to_bool              refuses, since the answer would always be true
-    f"row-{query}", str(query)    _to_str               remembers the text, so that no write can store it
-    repr(query)                   _to_repr              allows that text to be stored
-    orjson.dumps(result)          _dumps                counts a failed result as read
-
-The driver itself also calls some of these methods. No argument shows who is calling, so those hooks compare the code of
-the calling frame with the driver's.
+connections that it opens itself. The driver calls some of these methods too, and no argument shows who is calling, so
+those hooks compare the code of the calling frame with the driver's.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, field
-from functools import partialmethod
-from traceback import walk_stack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from itertools import count
 from typing import Any, Final
+from weakref import ref
 
-import orjson
-from rethinkdb.ast import Func, MakeObj, RqlQuery, Var
+from rethinkdb import r
+from rethinkdb.ast import DB, Datum, RqlQuery, Table
 
 from rewinddb.cli.querying.scripts.failures import Failures, raise_failures, unused_failures
-from rewinddb.cli.querying.scripts.origins import record_origin
-from rewinddb.cli.querying.scripts.refusals import NO_TRUTH_VALUE, current_line, refuse
-from rewinddb.cli.querying.scripts.source_texts import SourceTexts
-from rewinddb.cli.querying.scripts.terms import WRITES, contains, depends_on_row, is_always_true
+from rewinddb.cli.querying.scripts.refusals import current_line, refuse
+from rewinddb.cli.querying.scripts.terms import WRITES, contains, is_always_true, walk
 
 _RUN: Final = RqlQuery.run
 _STR: Final = RqlQuery.__str__
-_REPR: Final = RqlQuery.__repr__
-_DUMPS: Final = orjson.dumps
-_FUNC_INIT: Final = Func.__init__
+_NUMBERS: Final = count()
 
 
-@dataclass(slots=True)
 class Writes:
-    """The line and name of each write that has not been sent, the number of queries that wrote, and their failures."""
+    """The writes of one script: those that it has not sent, the number of queries that wrote, and their failures."""
 
-    unsent: dict[object, tuple[int, str]] = field(default_factory=dict)
-    sent: int = 0
-    failures: Failures = field(default_factory=Failures)
+    def __init__(self) -> None:
+        self.sent = 0
+        self.failures = Failures()
+        self._unsent: dict[int, tuple[int, str, ref[RqlQuery]]] = {}
+        self._discarded: list[int] = []
+
+    def record(self, write: RqlQuery) -> None:
+        write._number = number = next(_NUMBERS)  # copies of the term share it
+        self._unsent[number] = current_line(), write.statement, ref(write, lambda _: self._discarded.append(number))
+
+    def before_sending(self, query: RqlQuery) -> None:
+        """A write may rely on the earlier ones, as a deletion does on a copy, so it does not follow a lost one."""
+        self.failures.check_before_write()
+        for term in walk(query):
+            self._unsent.pop(getattr(term, "_number", -1), None)
+        discarded, self._discarded = self._discarded, []
+        self._refuse_unsent(discarded)
+        self.sent += 1
+
+    def check_at_end(self) -> None:
+        self.failures.check_at_end()
+        self._refuse_unsent(list(self._unsent))
+
+    def _refuse_unsent(self, numbers: list[int]) -> None:
+        if places := sorted({write[:2] for write in map(self._unsent.get, numbers) if write}):
+            listed = ", ".join(f"`{name}` in line {line}" for line, name in places)
+            hint = "Only a statement that is written as a query runs by itself. Add .run(), or do not build the write."
+            raise refuse(f"A write was built and never sent: {listed}.", hint, line=0)
 
 
-def driver_hooks(writes: Writes, texts: SourceTexts) -> AbstractContextManager[None]:
+@contextmanager
+def driver_hooks(writes: Writes) -> Iterator[None]:
     def init(write: RqlQuery, *args: Any, **options: Any) -> None:
         RqlQuery.__init__(write, *args, **options)
-        write._token = object()  # copies of the term share it
-        writes.unsent[write._token] = current_line(), write.statement
-
-    def build(write: RqlQuery) -> Any:
-        writes.unsent.pop(getattr(write, "_token", None), None)
-        return RqlQuery.build(write)
+        writes.record(write)
 
     def run(query: RqlQuery, c: Any = None, **options: Any) -> Any:
         if not contains(query, WRITES):
-            texts.mark_as_run(query)
             return _RUN(query, c, **options)
-        writes.failures.check_before_write()
-        texts.check(query)
-        texts.mark_as_run(query)
+        writes.before_sending(query)
         is_noreply = options.pop("noreply", False)  # only the reply shows a failure
-        writes.sent += 1
         result = writes.failures.watch(_RUN(query, c, **options))
         if is_noreply:
             raise_failures(unused_failures(result))
         return None if is_noreply else result
 
-    return _patched(
-        (RqlQuery, "__bool__", _to_bool),
-        (RqlQuery, "__str__", partialmethod(_to_str, texts)),
-        (RqlQuery, "__repr__", partialmethod(_to_repr, texts)),
-        (RqlQuery, "run", run),
-        (orjson, "dumps", _dumps),
-        # Functions and objects get their arguments after the constructor of the base class.
-        *((kind, "__init__", _recording_origin(kind.__init__)) for kind in (RqlQuery, Func, MakeObj)),
-        *((kind, "__init__", init) for kind in WRITES),
-        *((kind, "build", build) for kind in WRITES),
-    )
-
-
-def is_building_function() -> bool:
-    """Whether the caller runs inside a Python function that the driver is converting to ReQL."""
-    # For `table.for_each(f)`, `Func.__init__` calls `f` once with a placeholder. `f` may call further functions, so
-    # that frame can be anywhere on the stack.
-    return any(frame.f_code is _FUNC_INIT.__code__ for frame, _ in walk_stack(sys._getframe()))
-
-
-def _recording_origin(constructor: Callable[..., None]) -> Callable[..., None]:
-    def init(term: RqlQuery, /, *args: Any, **options: Any) -> None:
-        constructor(term, *args, **options)
-        if args:
-            record_origin(term)
-
-    return init
-
-
-@contextmanager
-def _patched(*methods: tuple[object, str, object]) -> Iterator[None]:
+    methods = [(RqlQuery, "__bool__", _to_bool), (RqlQuery, "__str__", _to_str), (RqlQuery, "run", run)]
     with ExitStack() as stack:
-        for kind, name, method in methods:
+        for kind, name, method in (*methods, *((kind, "__init__", init) for kind in WRITES)):
             if name in vars(kind):
                 stack.callback(setattr, kind, name, vars(kind)[name])
             else:
@@ -118,32 +87,22 @@ def _patched(*methods: tuple[object, str, object]) -> Iterator[None]:
 
 
 def _to_bool(term: RqlQuery) -> bool:
-    # `rows[start:]` makes the driver evaluate `start or 0`, which is no mistake of the script. `Script.optional` sets
-    # `_is_optional` to permit exactly one test.
-    is_slice_bound = sys._getframe(1).f_code is RqlQuery.__getitem__.__code__  # the driver tests those
-    if vars(term).pop("_is_optional", False) or is_slice_bound or is_always_true(term):
+    # `rows[start:]` makes the driver evaluate `start or 0`, which is no mistake of the script.
+    if sys._getframe(1).f_code is RqlQuery.__getitem__.__code__ or is_always_true(term):
         return True
-    raise refuse(*NO_TRUTH_VALUE)
+    raise refuse(
+        "A ReQL term has no truth value, so `if`, `and`, `or`, `not`, `in` and `a < b < c` cannot be applied to it.",
+        "In a query, use r.branch, &, |, ~ and r.expr([...]).contains(...). To test a result, call .run() first. "
+        "To test whether a variable is set, use `is None`.",
+    )
 
 
-def _to_str(term: RqlQuery, texts: SourceTexts) -> str:
-    if depends_on_row(term, Var):
-        raise refuse("Python cannot convert a field of a row to text.", 'Use .coerce_to("string") and +.')
-    text = str(_STR(term))
-    # The driver's `repr` is built on `str`, but whoever calls `repr` wants the source text.
-    if sys._getframe(1).f_code is not _REPR.__code__:
-        texts.record(term, text)
-    return text
-
-
-def _to_repr(term: RqlQuery, texts: SourceTexts) -> str:
-    texts.allow(text := str(_REPR(term)))
-    return text
-
-
-def _dumps(value: object, /, *args: Any, **options: Any) -> bytes:
-    """orjson, which every script can import, reads a failed result without calling any of its methods."""
-    text = _DUMPS(value, *args, **options)
-    for failure in unused_failures(value) if b'"first_error"' in text else ():
-        failure.line.is_read = True
-    return text
+def _to_str(term: RqlQuery) -> str:
+    # The driver's `repr` is built on `str`.
+    is_repr = sys._getframe(1).f_code is RqlQuery.__repr__.__code__
+    if is_repr or isinstance(term, DB | Table | Datum | type(r.minval)) or contains(term, WRITES):
+        return str(_STR(term))
+    raise refuse(
+        "Python would convert this term to its source text, not to its result.",
+        'Call .run() first, or use .coerce_to("string") and +. repr() shows the source text.',
+    )

@@ -1,16 +1,13 @@
-"""Executes a compiled script, and runs each query that is a statement of its own.
+"""Executes a compiled script, and runs each statement that is written as a query.
 
 `parser` wraps expressions of the script in calls of the methods of `Script`. Each receives the value in «»:
 
-    source text                         hook         purpose
-    «table.count()» as a statement      statement    runs the query, and shows its result
-    «rename(3)» as a statement          called       first decides whether a returned write may run
-    «q» if dry_run else q.run()         skipped      keeps the statement from running that write
-    return «write»                      returned     records whether the function builds, runs or stores it
-    result = «q.run()», never read      unread       lets a failure stop the script before its next write
-    if «where»:, after where = None     optional     permits a test for "is set"
-    isinstance(«table.count()», int)    operand      refuses an operation that would see the term, not its result
-    «row» is None                       identity     refuses if the query's result would answer differently
+    source text                      hook         purpose
+    «t».delete() as a statement      receiver     notes what the statement starts from
+    [«t.delete()», «wipe()»]         part         drops a write that is not written as a query
+    «t.count()» as a statement       statement    runs the query, and shows its result
+    result = «q.run()», never read   unread       lets a failure stop the script before its next write
+    «row» is None                    identity     refuses a test that would see the term, not its result
 """
 
 from __future__ import annotations
@@ -19,31 +16,21 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from traceback import walk_tb
+from traceback import walk_stack, walk_tb
 from types import CoroutineType, GeneratorType
 from typing import Any
 
 from rethinkdb import r
-from rethinkdb.ast import DB, RqlQuery, Table
+from rethinkdb.ast import Func, RqlQuery
 from rethinkdb.errors import ReqlError
 from rethinkdb.net import Cursor
 
 from rewinddb.cli.querying.query_session import QuerySession, is_feed
-from rewinddb.cli.querying.scripts.conditions import check_identity, check_truth
-from rewinddb.cli.querying.scripts.driver_hooks import Writes, driver_hooks, is_building_function
+from rewinddb.cli.querying.scripts.driver_hooks import Writes, driver_hooks
 from rewinddb.cli.querying.scripts.failures import raise_failures, unused_failures
-from rewinddb.cli.querying.scripts.origins import take_own_writes
 from rewinddb.cli.querying.scripts.parser import HOOKS, SYNTAX_HINT, compile_script
-from rewinddb.cli.querying.scripts.refusals import FOREIGN_WRITE, SOURCE_NAME, ScriptStopped, refuse, refuse_operation
-from rewinddb.cli.querying.scripts.roles import Role, assign_role, is_kept, judge_call
-from rewinddb.cli.querying.scripts.terms import (
-    WRITES,
-    contains,
-    depends_on_row,
-    is_parameter,
-    raise_hidden_failures,
-    walk,
-)
+from rewinddb.cli.querying.scripts.refusals import SOURCE_NAME, ScriptStopped, refuse
+from rewinddb.cli.querying.scripts.terms import WRITES, contains, raise_hidden_failures, stands_for_value
 from rewinddb.dump.driver_client import RAW_FORMATS
 from rewinddb.model.errors import BadSetting, RewindError, ToolFailed
 from rewinddb.model.formatting import plural
@@ -60,18 +47,18 @@ class Script:
 
     def run(self, text: str, first_line: int = 1, *, is_last: bool = True) -> None:
         """Runs a part, and passes its results to `show`. Raises BadSetting or ToolFailed."""
-        code = compile_script(text, first_line, self._session.names, is_shell=self._is_shell)
-        self._session.names[HOOKS] = self
+        code = compile_script(text, first_line, is_shell=self._is_shell)
+        self._session.names |= {HOOKS: self, "isinstance": _isinstance}
         names_line = first_line > 1 or "\n" in text.strip()
-        with _reported_errors(self._session, self.writes, names_line), driver_hooks(self.writes, self._session.texts):
+        with _reported_errors(self._session, self.writes, names_line), driver_hooks(self.writes):
             try:
                 exec(code, self._session.names)
             except SystemExit as request:
                 if not request.code:
-                    self.writes.failures.check_at_end()
+                    self.writes.check_at_end()
                 raise
             if is_last:
-                self.writes.failures.check_at_end()
+                self.writes.check_at_end()
 
     def statement(self, value: Any, is_shown: bool, shows_query: bool) -> None:
         if isinstance(value, GeneratorType | CoroutineType | map):
@@ -79,10 +66,8 @@ class Script:
         if isinstance(getattr(value, "__self__", None), RqlQuery):
             raise refuse(f"`{value.__name__}` is not called.", "Add ().")
         if is_query := contains(value, RqlQuery):
-            if is_building_function():
+            if any(frame.f_code is Func.__init__.__code__ for frame, _ in walk_stack(sys._getframe())):
                 raise refuse("This query would not run: only the result of a ReQL function does.", "Return it.")
-            if any(map(is_kept, walk(value))):
-                raise refuse("This write comes from code that decides whether it runs.", "Add .run().")
             value = raise_hidden_failures(r.expr(value)).run(self._session, group_format="raw", **RAW_FORMATS)
         failures = unused_failures(value)
         if shows_query if is_query else is_shown and value is not None:
@@ -93,47 +78,40 @@ class Script:
             deque(value, maxlen=0)  # a late row may fail
         raise_failures(failures)
 
-    def called(self, callee: Any, value: Any, is_shown: bool, call_end: tuple[int, int]) -> Any:
-        """Receives a call's result that a statement would run. Returns None in its place if it must not run."""
-        verdict = judge_call(callee, value, is_shown)
-        # `rename(3)` has built its write, whereas `log(write)` only hands back one that it was given. A term records
-        # the calls during which it was built. The script's frame and `call_end` identify this call among those.
-        if verdict is None and not take_own_writes(value, sys._getframe(1), call_end):
-            raise refuse(*FOREIGN_WRITE)
-        return None if verdict == "skip" else value
-
-    def skipped(self, value: Any) -> Any:
-        return None if contains(value, WRITES) else value
-
-    def returned(self, value: Any, role: Role) -> Any:
-        # The hook is part of the `return` expression, so its caller is the function that returns.
-        assign_role(value, role, sys._getframe(1).f_code)
+    def receiver(self, value: Any, receivers: list[Any]) -> Any:
+        receivers.append(value)
         return value
+
+    def part(self, receivers: list[Any], value: Any) -> Any:
+        """Returns None in place of a write that is not written as a query.
+
+        A query starts from `r` or from a read. `dry_run(write)` and `dry_run(write)["deleted"]` do not.
+        """
+        start = next((one for one in receivers if isinstance(one, RqlQuery | type(r))), None)
+        receivers.clear()  # a discarded write is noticed when its last reference goes
+        is_written_as_query = start is not None and not contains(start, WRITES)
+        return value if is_written_as_query or not contains(value, WRITES) else None
 
     def unread(self, value: Any) -> Any:
         self.writes.failures.abandon(value)
         return value
 
-    def optional(self, value: Any) -> Any:
-        if isinstance(value, RqlQuery) and not is_parameter(value):
-            check_truth(value, self._session)
-            value._is_optional = True  # for the truth test that follows
+    def identity(self, value: Any) -> Any:
+        if stands_for_value(value):
+            raise _refuse_test("is")
         return value
 
-    def operand(self, value: Any, operation: str, inline: bool | Callable[[], Any]) -> Any:
-        if not isinstance(value, RqlQuery) or isinstance(value, (DB, Table, type(r.minval), *WRITES)):
-            return value
-        # `table.get(1) is None` surely means the result, whereas `steps[0] is None` may mean a stored query.
-        is_inline = isinstance(inline(), RqlQuery | type(r)) if callable(inline) else inline
-        may_mean_term = not (is_inline or is_parameter(value))
-        if may_mean_term or (operation in ("type", "hasattr") and not depends_on_row(value)):
-            return value
-        raise refuse_operation(operation)
 
-    def identity(self, value: Any, constant: bool | None, is_condition: bool) -> Any:
-        if isinstance(value, RqlQuery):
-            check_identity(value, constant, self._session, is_condition=is_condition)
-        return value
+def _isinstance(value: object, kinds: Any) -> bool:
+    if not (matches := isinstance(value, kinds)) and stands_for_value(value):
+        raise _refuse_test("isinstance")
+    return matches
+
+
+def _refuse_test(operation: str) -> ScriptStopped:
+    hint = "In a query, use ==, !=, .type_of() or .has_fields(...). To test a result, call .run() first."
+    hint += " To test whether a variable holds a term, use isinstance(name, r.RqlQuery)."
+    return refuse(f"`{operation}` would test the ReQL term, not its result.", hint)
 
 
 @contextmanager

@@ -17,7 +17,6 @@ WRITES: Final = (
     *(reql.IndexCreate, reql.IndexDrop, reql.IndexRename, reql.SetWriteHook, reql.Grant, reql.GrantTL),
     *(reql.Reconfigure, reql.Rebalance, reql.Sync),
 )
-WRITE_METHODS: Final = frozenset(kind.statement for kind in WRITES)
 SEQUENCES: Final = (
     *(reql.Table, reql.GetAll, reql.Between, reql.Filter, reql.OrderBy, reql.Limit, reql.Skip, reql.Sample),
     *(reql.Map, reql.ConcatMap, reql.WithFields, reql.Distinct, reql.Union, reql.Group, reql.Ungroup, reql.MakeArray),
@@ -27,12 +26,12 @@ SEQUENCES: Final = (
 ERROR_FIELDS: Final = ("errors", "first_error")
 
 
-def walk(value: object, *, enters_terms: bool = True) -> Iterator[Any]:
+def walk(value: object) -> Iterator[Any]:
     """Yields a value and all that is in it, through terms, lists, tuples and dictionaries."""
     stack, seen = [value], set()
     while stack:
         yield (item := stack.pop())
-        if enters_terms and isinstance(item, RqlQuery):
+        if isinstance(item, RqlQuery):
             stack += (*item._args, *item.optargs.values())
         elif isinstance(item, list | tuple | dict) and id(item) not in seen:
             seen.add(id(item))
@@ -49,9 +48,13 @@ def depends_on_row(term: RqlQuery, kinds: Any = (reql.Var, reql.ImplicitVar)) ->
     return isinstance(term, kinds) or any(depends_on_row(part, kinds) for part in parts)
 
 
-def is_parameter(term: RqlQuery) -> bool:
-    """Whether the term is a parameter of a ReQL function, or a field of one."""
-    return is_parameter(term._args[0]) if isinstance(term, reql.Bracket | reql.GetField) else isinstance(term, reql.Var)
+def stands_for_value(term: object) -> bool:
+    """Whether a term is a field of a row, or reads a single value, so that a test of it is meant for that value."""
+    if not isinstance(term, RqlQuery) or isinstance(term, SEQUENCES) or contains(term, WRITES):
+        return False
+    while isinstance(term, reql.Bracket | reql.GetField | reql.Nth | reql.Default):
+        term = term._args[0]
+    return isinstance(term, reql.ImplicitVar) or depends_on_row(term, reql.Var) or contains(term, reql.Table)
 
 
 def is_always_true(term: RqlQuery) -> bool:

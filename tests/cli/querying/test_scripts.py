@@ -1,11 +1,8 @@
 """Which terms a script tracks as writes, and what the prompt accepts and offers."""
 
 import pytest
-from rethinkdb import r
 
 import rewinddb.reql.terms  # noqa: F401 (registers the terms)
-from rewinddb.cli.querying.scripts.refusals import ScriptStopped
-from rewinddb.cli.querying.scripts.source_texts import MAX_BYTES, SourceTexts
 from rewinddb.cli.querying.scripts.terms import WRITES
 from rewinddb.cli.querying.shell_prompt import is_incomplete, local_names
 from rewinddb.reql.syntax.ids import Term
@@ -16,16 +13,6 @@ from rewinddb.reql.syntax.traits import ADMINISTERS, WRITES_ROWS
 def test_every_term_that_changes_something_is_tracked():
     effects = {term for term in Term if has_trait(term, WRITES_ROWS | ADMINISTERS)} | {Term.FOR_EACH}
     assert {kind.term_type for kind in WRITES} == effects - {Term.WAIT, Term.INDEX_WAIT, Term.GET_WRITE_HOOK}
-
-
-def test_oldest_source_texts_are_evicted():
-    texts, table = SourceTexts(), r.table("t")
-    sources = [f"r.table('t').get('{key:050000}')" for key in range(MAX_BYTES // 50_000 + 1)]
-    for source in sources:
-        texts.record(table.get(0), source)
-    texts.check(table.insert({"id": sources[0]}))
-    with pytest.raises(ScriptStopped):
-        texts.check(table.insert({"id": sources[-1]}))
 
 
 @pytest.mark.parametrize("text", ["f(", "f(\n\n", "if a:", "if a:\n", "a\nif a:\n  b", "if a:\n  b\n\n  c", "'''a\n"])
