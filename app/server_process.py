@@ -86,11 +86,6 @@ class ServerProcess:
 
         return r.connect(host="127.0.0.1", port=self.port, **options)
 
-    def wait_until_promoted(self, deadline_s: float = DEADLINE_S) -> None:
-        """Waits for the ready line of a standby, which has no `port` until then."""
-        self._is_standby = False
-        self._wait_until_ready(deadline_s)
-
     def kill(self) -> None:
         """Sends SIGKILL and waits for the process to exit."""
         if self.is_running:

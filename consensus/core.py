@@ -251,10 +251,6 @@ class RaftCore(RaftState):
         """Requests a leadership transfer to `to`. It is abandoned unless `to` catches up within an election timeout."""
         HANDLERS[self.role][Kind.TRANSFER](self, Message(Kind.TRANSFER, sender=to))
 
-    def forget_leader(self) -> None:
-        """Forgets the leader, so that this member can grant a vote before its election timeout."""
-        HANDLERS[self.role][Kind.FORGET_LEADER](self, Message(Kind.FORGET_LEADER))
-
     def report_unreachable(self, member: int) -> None:
         """Reports that the last messages to `member` may have been lost."""
         HANDLERS[self.role][Kind.UNREACHABLE](self, Message(Kind.UNREACHABLE, sender=member))
@@ -502,7 +498,6 @@ HANDLERS: Final[list[Sequence[Handler]]] = [
             Kind.HEARTBEAT: follower.on_heartbeat,
             Kind.SNAPSHOT: follower.on_snapshot,
             Kind.TRANSFER: follower.on_transfer,
-            Kind.FORGET_LEADER: follower.on_forget_leader,
             Kind.TIMEOUT_NOW: candidate.on_timeout_now,
             Kind.READ_INDEX: follower.on_read_index,
             Kind.READ_INDEX_REPLY: follower.on_read_index_reply,

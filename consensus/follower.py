@@ -104,14 +104,6 @@ def on_transfer(raft: RaftState, message: Message) -> None:
         raft.send(message)
 
 
-def on_forget_leader(raft: RaftState, _message: Message) -> None:
-    """Forgets the leader, so that this member can grant a vote before its election timeout."""
-    if raft.config.lease_reads:
-        log.error("member %x cannot forget its leader: lease reads are enabled", raft.id)
-        return
-    raft.leader_id = NO_MEMBER
-
-
 def on_read_index(raft: RaftState, message: Message) -> None:
     """Forwards a read index request to the leader."""
     if raft.leader_id != NO_MEMBER:

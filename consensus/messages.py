@@ -58,7 +58,6 @@ class Kind(IntEnum):
     PRE_VOTE_REPLY = 18
     STORAGE_APPENDED = 20
     STORAGE_APPLIED = 22
-    FORGET_LEADER = 23
 
 
 LOCAL_KINDS: Final = frozenset(
@@ -70,7 +69,6 @@ LOCAL_KINDS: Final = frozenset(
         Kind.CHECK_QUORUM,
         Kind.STORAGE_APPENDED,
         Kind.STORAGE_APPLIED,
-        Kind.FORGET_LEADER,
     }
 )
 """Message kinds internal to a server. They are rejected if a peer sends them."""

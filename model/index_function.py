@@ -29,7 +29,6 @@ OMITTED_OTHER: Final = OMITTED + b"\3"  # an object, geometry, an array with tho
 # A compound index has two sorted lists instead. Each prefix is followed by the key of the array, with stand-ins.
 COMPOUND_ABSENT: Final = OMITTED + b"\4"  # components are missing or null
 COMPOUND_OTHER: Final = OMITTED + b"\5"  # one has OTHER_KEY
-OMITTED_END: Final = OMITTED + b"\6"
 LIST_PREFIX_BYTES: Final = 2
 
 # The stand-ins for values without a key. The first two sort as the values do.

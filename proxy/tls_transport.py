@@ -19,7 +19,7 @@ from typing import Any, Protocol
 from OpenSSL import SSL
 
 from rewinddb.model.tls_signs import is_tls
-from rewinddb.proxy.tls_records import HEADER_BYTES, MAX_PLAIN_BYTES, records_of
+from rewinddb.proxy.tls_records import HEADER_BYTES, MAX_PLAIN_BYTES, Records
 
 
 class Certificate(Protocol):
@@ -40,7 +40,7 @@ class TlsTransport(asyncio.Protocol):
     def __init__(self, protocol: Any, certificate: Certificate, *, is_client: bool = False) -> None:
         self.protocol = protocol
         self._tls = SSL.Connection(certificate.getContext())
-        self._records = records_of(self._tls)
+        self._records = Records(self._tls)
         self._raw: Any = None
         self._unread = b""  # the start of a record
         self._early: list[bytes] | None = []  # written during the handshake; None after it

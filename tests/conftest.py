@@ -7,7 +7,6 @@
 | ci | pytest alone, in CI | all, the same in every run |
 | random | pytest alone, `make test-all` | all, new in every run or from `--hypothesis-seed` |
 | explore | `make explore IN=seeds` | five times as many, new in every run |
-| mutants | `make explore IN=mutants` | as quick, without shrinking |
 
 A test with a parameter named `seed` runs its first seeds in `make test`; the others are marked as slow. Likewise,
 a test with the marker `sampled` runs a fixed fifth of its cases. A slow case that differs from another one only in its
@@ -24,7 +23,7 @@ import time
 from collections import defaultdict
 
 import pytest
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, settings
 
 from rewinddb.operating_system.os_calls import sync_file
 from tests.example_counts import FULL_EXAMPLES
@@ -41,7 +40,6 @@ for name, options in {
     "ci": {"max_examples": FULL_EXAMPLES, "derandomize": True},
     "random": {"max_examples": FULL_EXAMPLES},
     "explore": {"max_examples": 5 * FULL_EXAMPLES},
-    "mutants": {"max_examples": QUICK_EXAMPLES, "derandomize": True, "phases": (Phase.explicit, Phase.generate)},
 }.items():
     # The duration of an example depends on the machine's load, so it is never a failure.
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)

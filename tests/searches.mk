@@ -12,7 +12,6 @@ search.pauses = $(BIN)/python -m integration.kit.faults.random_pauses $(SEED) \
 search.soak = $(BIN)/pytest integration/server/test_soak.py -s --timeout 0 --soak-seconds 600 $(ARGS)
 search.fuzz = $(BIN)/python -m tests.fuzz --seconds 300 $(ARGS)
 needs.fuzz = $(VENV)/.extra-fuzz
-search.mutants = $(BIN)/python -m tests.mutants --count 20 --seed $(SEED) --jobs $(CORES) $(ARGS)
 search.shipped = $(BIN)/pytest integration/shipped -o python_files='search_*.py' $(ARGS)
 
 checkout = $(or $($1),$(error $1 must name a checkout: see "Conformance" in CONTRIBUTING.md))

@@ -30,6 +30,13 @@ MAX_WRITES: Final = 40_000  # per round; each to another row, since a replay mer
 CONNECTIONS: Final = 64
 
 
+def wait_until_promoted(standby: ServerProcess) -> None:
+    while not standby.port:
+        if not standby.is_running:
+            raise RuntimeError(f"The standby has exited:\n{standby.output}")
+        time.sleep(0.005)
+
+
 def measure(loaded: LoadedServer) -> None:
     leader, directory = with_indexes(loaded), loaded.work_dir / "standby"
     with ServerProcess(directory, "--bootstrap-vault", leader.vault_uri, "--standby") as standby:
@@ -38,7 +45,7 @@ def measure(loaded: LoadedServer) -> None:
         time.sleep(QUIET_S + 1)  # no operator is faster
         start_s = time.monotonic()
         timing, _ = rewinddb(standby, "standby", "promote", "--data-dir", str(directory), remote=False)
-        standby.wait_until_promoted()
+        wait_until_promoted(standby)
         with standby.connect() as conn:
             assert ROWS.insert({"id": -1, "owner": -1}).run(conn)["inserted"] == 1
             loaded.report("from `promote` to the first write", f"{time.monotonic() - start_s:.2f} s")
@@ -74,7 +81,7 @@ def switch_over(loaded: LoadedServer, old: ServerProcess, url: str) -> tuple[Ser
     start_s = time.monotonic()
     run_timed(None, *COMMAND, "demote", "-c", f"127.0.0.1:{old.port}", "--json")
     _, result = run_timed(None, *COMMAND, "standby", "promote", "--data-dir", str(directory), "--json")
-    standby.wait_until_promoted()
+    wait_until_promoted(standby)
     with standby.connect() as conn:
         assert ROWS.insert({"owner": -2}).run(conn)["inserted"] == 1
         end_s = time.monotonic()

@@ -4,9 +4,15 @@ import re
 
 from integration.kit.faults.patches import patched
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND, ServerProcess
+from rewinddb.app.server_process import COMMAND, DEADLINE_S, ServerProcess
 from rewinddb.app.standby.control import read_status
 from rewinddb.app.standby.files import StandbyFiles
+
+
+def wait_until_promoted(process):
+    """Waits for the ready line of a standby, which has no `port` until then."""
+    process._is_standby = False
+    process._wait_until_ready(DEADLINE_S)
 
 
 class Standby:
@@ -36,7 +42,7 @@ class Standby:
         return int(re.search(rf"{purpose} on port (\d+)", self.process.output)[1])
 
     def connect(self):
-        self.process.wait_until_promoted()
+        wait_until_promoted(self.process)
         return self.process.connect()
 
     def __enter__(self):

@@ -13,7 +13,7 @@ from rethinkdb import errors, r
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.standbys import Standby
+from integration.kit.standbys import Standby, wait_until_promoted
 from integration.kit.vaults import SYSTEM, vault
 from integration.kit.waiting import wait_until
 from tests.reql.feeds.change_stream.mirror import apply, clone
@@ -53,7 +53,7 @@ class Site:
         standby.wait_for(0)
         self.command("demote")
         run_cli("standby", "promote", "--data-dir", standby.directory)
-        standby.process.wait_until_promoted()
+        wait_until_promoted(standby.process)
         self.connect = lambda **login: standby.process.connect(password=self.deployment.login["password"], **login)
         self.flags = "-c", f"127.0.0.1:{standby.process.port}", "--password-file", self.deployment.password_file
         self._recover()

@@ -31,7 +31,6 @@ INVITATIONS: Final = "invitations"
 VOTER: Final = "voter"
 LEARNER: Final = "learner"
 REMOVED: Final = "removed"
-WANTED: Final = (VOTER, LEARNER, REMOVED)
 
 CAUGHT_UP_ENTRIES: Final = 1000  # a learner within this many entries of the leader may be promoted
 

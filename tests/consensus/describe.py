@@ -45,7 +45,6 @@ KIND_NAMES = {
     Kind.PRE_VOTE_REPLY: "MsgPreVoteResp",
     Kind.STORAGE_APPENDED: "MsgStorageAppendResp",
     Kind.STORAGE_APPLIED: "MsgStorageApplyResp",
-    Kind.FORGET_LEADER: "MsgForgetLeader",
 }
 KINDS = {name: kind for kind, name in KIND_NAMES.items()}
 ROLE_NAMES = {

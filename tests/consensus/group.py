@@ -223,7 +223,10 @@ class Group:
         member.core.transfer_leadership(int(directive.option("to")))
 
     def do_forget_leader(self, directive: Directive) -> None:
-        self._one(directive).core.forget_leader()
+        """The product has no such step, but etcd's cases use it."""
+        core = self._one(directive).core
+        if core.role.name == "FOLLOWER" and not core.config.lease_reads:
+            core.leader_id = 0
 
     def do_report_unreachable(self, directive: Directive) -> None:
         """Reports to the first member that the second is unreachable."""

@@ -83,13 +83,6 @@ class TestCheckQuorum:
         member.tick(1)
         assert of(member.deliver(Kind.VOTE, 3, 2), Kind.VOTE_REPLY)
 
-    @pytest.mark.parametrize("lease_reads", [False, True])
-    def test_forget_leader_allows_vote_unless_lease_reads_are_on(self, lease_reads: bool) -> None:
-        member = SingleMember(check_quorum=True, lease_reads=lease_reads)
-        member.deliver(Kind.HEARTBEAT, 2, 1)
-        member.core.forget_leader()
-        assert bool(of(member.deliver(Kind.VOTE, 3, 2), Kind.VOTE_REPLY)) is not lease_reads
-
 
 class TestLease:
     def lead(self) -> SingleMember:

@@ -17,6 +17,10 @@ NEW = Entry(3, TERM, data=b"new")
 SNAPSHOT = Snapshot(9, TERM, ConfState((1, 2, 3)))
 
 
+def forget_leader(core):
+    core.leader_id = 0
+
+
 def delivered(kind: Kind, raft_term: int = TERM, sender: int = 2, **fields: object) -> Callable[[RaftCore], object]:
     return lambda core: core.step(Message(kind, 1, sender, raft_term, **fields))  # type: ignore[arg-type]
 
@@ -67,9 +71,9 @@ CASES: dict[str, tuple[Callable[[RaftCore], object], dict[str, object]]] = {  # 
         delivered(Kind.READ_INDEX_REPLY, index=2, entries=[Entry(0, 0, data=b"read")]),
         {"read_states": [ReadState(2, b"read")], "is_only_commit": True},
     ),
-    "no leader any more": (RaftCore.forget_leader, {"soft_state": NOBODY, "is_only_commit": True}),
+    "no leader any more": (forget_leader, {"soft_state": NOBODY, "is_only_commit": True}),
     "a vote in the same term": (
-        lambda core: (core.forget_leader(), delivered(Kind.VOTE, sender=3, index=2, log_term=1)(core)),
+        lambda core: (forget_leader(core), delivered(Kind.VOTE, sender=3, index=2, log_term=1)(core)),
         {
             "soft_state": NOBODY,
             "hard_state": HardState(TERM, 3),

@@ -9,7 +9,6 @@ from contextlib import suppress
 import pytest
 
 from rewinddb.consensus.connections import PEER_TLS_MISSING, describe_tls_error
-from rewinddb.proxy import tls_records, tls_transport
 from rewinddb.proxy.tls_transport import TlsTransport
 from rewinddb.server.host.tls import FileCertificate
 from tests import pem
@@ -67,11 +66,6 @@ class Session:
         assert self.is_closed
         self.server.connection_lost(None)
         return describe_tls_error(self.error)
-
-
-@pytest.fixture(autouse=True, params=[tls_records.Records, tls_records.DirectRecords])
-def each_implementation(request, monkeypatch):
-    monkeypatch.setattr(tls_transport, "records_of", request.param)
 
 
 @pytest.fixture(scope="module")

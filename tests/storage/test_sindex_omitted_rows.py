@@ -11,7 +11,7 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import (
     COMPOUND_ABSENT,
     COMPOUND_OTHER,
-    OMITTED_END,
+    OMITTED,
     OMITTED_MISSING,
     OMITTED_NULL,
     OMITTED_OTHER,
@@ -28,6 +28,7 @@ from tests.reql.conftest import SmallWorld
 T = r.table("t")
 TABLE_ID, INDEX_ID = 1, 2
 KINDS = {b"": OMITTED_MISSING, b'"a":null,': OMITTED_NULL, b'"a":{},': OMITTED_OTHER, b'"a":1,': None}
+OMITTED_END = OMITTED + b"\6"
 
 
 def omitted(store):

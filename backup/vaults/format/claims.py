@@ -124,12 +124,6 @@ def reseal_claim(base: WritableVault, family: str, cluster_id: str, recorded: Ne
             base.replace(name.for_key(key_id.hex()), msgspec.json.encode(claim.content))
 
 
-def read_newest_claim(base: Vault, family: str) -> NewestClaim | None:
-    """Returns a family's newest claim, or None if it has never had a promotion. Raises VaultUnavailable."""
-    name = newest_name(list_claims(base, family))
-    return None if name is None else read_claim(base, name)
-
-
 def write_claim(base: WritableVault, name: ClaimName, content: Claim) -> None:
     """Stores a claim or a bid, and reads it back. Raises VaultUnavailable or UnfitArchive."""
     sha256, _ = base.put(name.name, msgspec.json.encode(content))

@@ -10,6 +10,7 @@ from integration import DEADLINE_S
 from integration.kit.aging import SYSTEM, AgingCluster
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Member
+from integration.kit.standbys import wait_until_promoted
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND, FREE_PORTS
 from rewinddb.app.standby.control import read_status
@@ -164,7 +165,7 @@ class Site(AgingCluster):
     def take_over(self):
         """Waits until the promoted standby serves."""
         [member] = self.members
-        member.process.wait_until_promoted()
+        wait_until_promoted(member.process)
         member.id = wait_until(lambda: self.row_of(member.name), "the member's row")["id"]
         self.written = self.stored_rows()
 

@@ -1,6 +1,7 @@
 """Test steps for docs/standby.md."""
 
 # %% Set up a standby: start
+from integration.kit.standbys import wait_until_promoted
 from integration.kit.vaults import remount
 
 
@@ -9,7 +10,7 @@ def cluster_id(machine):
 
 
 def connect(machine):
-    guide.machine(machine).server.wait_until_promoted()
+    wait_until_promoted(guide.machine(machine).server)
     return guide.machine(machine).connect()
 
 

@@ -22,7 +22,8 @@ from rewinddb.backup.vaults.format.claims import (
     ClaimName,
     NewestClaim,
     list_claims,
-    read_newest_claim,
+    newest_name,
+    read_claim,
     write_claim,
 )
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment, merged_name
@@ -341,7 +342,9 @@ def test_promotion_is_in_the_vault_before_the_server_starts(site):
         successor = staged.identity.cluster_id
     label = OfflineVault(cluster_location(site.vault.url, successor, CLUSTER)).label()
     assert label.items() >= {"cluster_id": successor, "family": CLUSTER, "fork_index": fork_index}.items()
-    assert read_newest_claim(site.vault, CLUSTER) == NewestClaim(1, successor, Claim(CLUSTER, ancestors=(CLUSTER,)))
+    assert read_claim(site.vault, newest_name(list_claims(site.vault, CLUSTER))) == NewestClaim(
+        1, successor, Claim(CLUSTER, ancestors=(CLUSTER,))
+    )
     assert "the next start completes it" in control.read_status(site.files).detail
 
 

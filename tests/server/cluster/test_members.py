@@ -15,7 +15,6 @@ from rewinddb.server.cluster.members import (
     LEARNER,
     REMOVED,
     VOTER,
-    WANTED,
     FollowerProgress,
     Member,
     choose_successor,
@@ -85,7 +84,7 @@ def test_no_change_during_joint_configuration():
 
 
 @given(
-    st.dictionaries(st.integers(2, 7), st.sampled_from(WANTED), max_size=6),
+    st.dictionaries(st.integers(2, 7), st.sampled_from([VOTER, LEARNER, REMOVED]), max_size=6),
     st.sets(st.integers(2, 7)),
     st.sets(st.integers(2, 7)),
 )

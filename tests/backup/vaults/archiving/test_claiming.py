@@ -15,7 +15,7 @@ from rewinddb.backup.vaults.format.claims import (
     NewestClaim,
     list_claims,
     newest_name,
-    read_newest_claim,
+    read_claim,
     write_claim,
 )
 from rewinddb.backup.vaults.format.sealing import Keyring, new_key, seal
@@ -32,6 +32,10 @@ class Crash(Exception):
 @pytest.fixture
 def base(tmp_path):
     return OfflineVault((tmp_path / "vault").as_uri())
+
+
+def read_newest_claim(base, family):
+    return read_claim(base, newest_name(list_claims(base, family)))
 
 
 def win(bases, cluster_id, noted=None, above=0):
