@@ -102,8 +102,7 @@ class Subject:
         with self._server.connect() as conn:
             if task == PAST_ROW:
                 return str(r.table("orders").get(1000).run(conn, at=f"index:{self._query}"))
-            while not (found := SYSTEM.table("activity").get([self._since, self._until, 600]).run(conn))["is_complete"]:
-                pass
+            found = SYSTEM.table("activity").get([self._since, self._until, 600]).run(conn)
             self._query = found["large"][0]["query"]
             return str(found)
 

@@ -104,7 +104,7 @@ class AdminClient:
         is_done = threading.Event()
 
         def show_progress(bar: ProgressBar) -> None:
-            with suppress(ToolFailed), AdminClient(self._server) as client:  # releases up to 0.7.0 refuse this key
+            with suppress(ToolFailed), AdminClient(self._server) as client:  # the search itself reports errors
                 while not is_done.wait(SEARCH_POLL_S):
                     if (percent := client.lookup(table, ["progress", key])["percent"]) is not None:
                         bar.add(parts=int(percent * PROGRESS_STEPS / 100) - bar.parts)

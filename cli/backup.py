@@ -318,8 +318,8 @@ def drill(**flags: Any) -> None:
 def _format_drill(name: str, result: Row) -> list[str]:
     seconds = result["restore_seconds"]
     restored = f"{plural(result['rows'], 'row')} as of log index {result['log_index']}"
-    indexes = result.get("indexes")  # earlier servers build none
-    ready = f"{name}: ready after {seconds} s, of which {result.get('index_seconds')} s for "
+    indexes = result["indexes"]
+    ready = f"{name}: ready after {seconds} s, of which {result['index_seconds']} s for "
     return [
         f"{name}: {restored} in {seconds} s ({format_rate(result['rows'], seconds)}), no differences",
         *([ready + plural(indexes, "index", "indexes")] if indexes else []),

@@ -63,7 +63,7 @@ def branch_host(client: AdminClient, server: ConnectionParams, branch: Row) -> s
     """Returns the host that serves a branch: the one that the user named if it does, or else that of its member."""
     members = client.run(system_table("members").pluck("name", "address"), "read members")
     addresses = {member["name"]: member["address"] for member in members}
-    address = addresses.get(branch.get("server"))  # 0.6.0 does not name the member
+    address = addresses.get(branch["server"])
     if len(addresses) == 1 or not address:
         return server.host
     if branch["server"] == client.server_name and _accepts_connections(server.host, branch["port"]):

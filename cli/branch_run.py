@@ -142,7 +142,7 @@ def _check_used(client: AdminClient, name: str, *, has_failed: bool) -> None:
             if row["own_password"]
             else "Check the command's user name and password.",
         )
-    if not row.get("used", True):  # a server of an earlier release does not report it
+    if not row.get("used", True):  # a branch that is being reset does not report it
         raise ToolFailed(
             "The command never connected to the branch. If it used a database, that may have been production.",
             "Make it read RETHINKDB_HOSTNAME and RETHINKDB_DRIVER_PORT. If it needs no database, pass --allow-unused.",

@@ -74,7 +74,7 @@ def _cancellation_hint(row: Row) -> str:
 def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     """Describes a finished row of the system table `erasures`. `keys` are those of the request, as typed."""
     is_dry = row["dry_run"]
-    versions = row.get("versions")  # earlier releases do not count them
+    versions = row["versions"]
     if row.get("dropped"):
         yield f"{'Would erase' if is_dry else 'Erased'} all rows with their earlier versions:"
     elif versions and not any(versions):

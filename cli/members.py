@@ -97,20 +97,17 @@ def format_storage(members: Sequence[Row]) -> Iterator[str]:
 
 
 def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
-    """Warns of each vault that does not last, and unless one is known to be off the data's disk.
-
-    Earlier releases do not report `storage` or `storage_warning`.
-    """
-    yield from filter(None, (vault.get("storage_warning") for vault in vaults))
-    if any(vault.get("storage") in ("local", "remote") for vault in vaults):
+    """Warns of each vault that does not last, and unless one is known to be off the data's disk."""
+    yield from filter(None, (vault["storage_warning"] for vault in vaults))
+    if any(vault["storage"] in ("local", "remote") for vault in vaults):
         return
     remedy = "Add a vault elsewhere with `rewinddb vault add`."
     if not vaults:
         yield f"There is no vault, so the history is only on the same disk as the data. {remedy}"
     for vault in vaults:
-        if vault.get("storage_warning"):
+        if vault["storage_warning"]:
             continue
-        if vault.get("storage"):
+        if vault["storage"]:
             yield f"The vault {vault['name']} is on the same disk as the data, and would be lost with it. {remedy}"
         else:
             yield f"It is unknown whether the vault {vault['name']} is on the same disk as the data."

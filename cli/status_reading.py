@@ -87,7 +87,7 @@ class _StatusReader:
         found.issues = self._read("current_issues", ReqlPermissionError)
         if contacted is None:  # a proxy; the cluster behind it has answered
             self._add_proxy_issues(found)
-        # The user may lack permission for these tables, and servers of earlier releases do not have them.
+        # The user may lack permission for these tables.
         found.processes = self._read("processes", ReqlRuntimeError) or []
         found.restorable = self._read("restorable", ReqlRuntimeError) or []
         found.vaults = None if self._is_outdated else self._read("vaults", ReqlRuntimeError)

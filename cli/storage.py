@@ -53,7 +53,7 @@ def _check_members(client: AdminClient) -> Any:
     except ToolFailed as error:
         if "`rethinkdb.storage_checks` does not exist" not in error.message:
             raise
-    problems = ["not checked: the leader runs an older version, or is a branch"]
+    problems = ["not checked: the server is a branch"]
     members = [{"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows("members")]
     return {"members": members, "compared_index": None, "problems": [] if members else problems}
 

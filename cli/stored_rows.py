@@ -19,7 +19,7 @@ class KeptTable(NamedTuple):
 
 
 def kept_tables(members: Sequence[Row]) -> list[KeptTable]:
-    """Returns the tables that any member still stores, newest first. Earlier releases do not report them."""
+    """Returns the tables that any member still stores, newest first."""
     found = {
         (name := f"{kept['db']}.{kept['table']}", kept["log_index"]): KeptTable(
             name, kept["log_index"], round(1000 * kept["dropped"]["epoch_time"]), kept["bytes"]

@@ -170,5 +170,4 @@ def _format_image(image: Row) -> list[str]:
 
 
 def format_kind(image: Row) -> str:
-    """Formats the kind of a base backup. Servers of earlier builds do not report it."""
     return f"incremental, depends on {image['depends_on']}" if image.get("depends_on") else "full"

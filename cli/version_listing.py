@@ -43,9 +43,9 @@ def format_history(result: Row, limit: int | None, width: int | None) -> list[st
 
 def _with_previous_rows(oldest_first: Sequence[Row]) -> Iterator[tuple[Row, Row | None]]:
     """Pairs each version with the row before it in the same table, since several tables may have had the name."""
-    rows: dict[str | None, Row | None] = {}
+    rows: dict[str, Row | None] = {}
     for version in oldest_first:
-        table_id = version.get("table_id")  # servers up to 0.8.0 do not report it
+        table_id = version["table_id"]
         yield version, rows.get(table_id)
         rows[table_id] = version["row"]
 

@@ -163,7 +163,6 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class Features:
-    allow_with_older_members: bool = False
     allow_during_cutover: bool = False
 
 

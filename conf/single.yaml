@@ -159,11 +159,9 @@ limits:
   # The most rows per second that row expiry deletes, in all tables together (docs/row-expiry.md).
   expiry_rows_per_second: 5000
 
-# Features that RethinkDB and earlier releases lack, such as atomic queries, are refused while the data may still pass
-# to one of those (docs/atomic-queries.md#upgrades-and-cutovers). Set these on every member.
+# Features that RethinkDB lacks, such as atomic queries, are refused while the data may still pass to it
+# (docs/atomic-queries.md#cutovers). Set this on every member.
 features:
-  # true: allow them although a member runs an older version. If that member becomes the leader, it does not honor them.
-  allow_with_older_members: false
   # true: allow them although a cutover can still be rolled back. RethinkDB does not honor them.
   allow_during_cutover: false
 

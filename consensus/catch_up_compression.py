@@ -12,7 +12,6 @@ import zstandard
 
 from rewinddb.consensus.link_protocol import Channel, LinkBroken
 
-LINK_FEATURE: Final = "compressed catch-up"
 LEVEL: Final = 1
 MIN_MESSAGE_BYTES: Final = 4 << 10
 MAX_MESSAGE_BYTES: Final = 2 << 20  # a larger one would hold the main thread for more than about 10 ms

@@ -135,6 +135,7 @@ class LinkManager(Protocol):
     @property
     def member(self) -> MessageReceiver: ...
     def is_connected_from(self, hello: Hello) -> bool: ...
+    def is_too_old(self, hello: Hello) -> bool: ...
     def on_peer_connected(self, member_id: int) -> None: ...
     def log_refusal(self, address: str, problem: str) -> None: ...
 
@@ -176,6 +177,7 @@ class PeerConnection(TwistedProtocol):
             dialed_member=dialed_member,
             admit=links.admit,
             is_connected=links.is_connected_from,
+            is_too_old=links.is_too_old,
             max_bytes=links.limits.frame_bytes,
         )
         self._socket: Any = None
@@ -201,10 +203,11 @@ class PeerConnection(TwistedProtocol):
         """The remote server, once authenticated."""
         return self._handshake.peer
 
-    def has_feature(self, feature: str) -> bool:
-        """Whether the remote server has announced a feature."""
+    @property
+    def process(self) -> str:
+        """The identifier of the remote process, once its hello has arrived."""
         hello = self._handshake.hello
-        return hello is not None and feature in hello.features
+        return "" if hello is None else process_of(hello)
 
     def connectionMade(self) -> None:
         """Starts the handshake and its timeout."""

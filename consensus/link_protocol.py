@@ -32,12 +32,11 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from rewinddb.consensus.handshake import SharedKey
 from rewinddb.consensus.messages import Natural
+from rewinddb.consensus.releases import LINK_FEATURES, LINK_VERSIONS, TOO_FAR_APART
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 
 MAGIC: Final = b"RewindDB link"
-VERSIONS: Final = (2, 2)
-"""The oldest and the newest version of this protocol that this program supports."""
 MAX_HANDSHAKE_BYTES: Final = 4096
 NONCE_BYTES: Final = 32
 MAC_BYTES: Final = 16
@@ -63,7 +62,7 @@ class Channel(IntEnum):
     QUERIES = 5
     """Client queries forwarded between servers; opaque to this module."""
     COMPRESSED_RAFT = 6
-    """Like RAFT, as a Zstandard frame. Sent only to a peer that announces `catch_up_compression.LINK_FEATURE`."""
+    """Like RAFT, as a Zstandard frame."""
 
 
 class LinkRefused(RewindError):
@@ -136,7 +135,7 @@ class LinkIdentity:
     """The identity of this server.
 
     `server_id` is unique to a data directory, so a member that lost its disk is recognized as a different server.
-    `secret` may be empty only with mutual TLS. `features` are announced to peers, which ignore unknown ones.
+    `secret` may be empty only with mutual TLS.
     """
 
     cluster_id: str
@@ -144,7 +143,6 @@ class LinkIdentity:
     server_id: str
     secret: bytes
     process: str = ""
-    features: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -312,6 +310,7 @@ class LinkHandshake:
         dialed_member: int = 0,
         admit: Admit | None = None,
         is_connected: Callable[[Hello], bool] = lambda _hello: False,
+        is_too_old: Callable[[Hello], bool] = lambda _hello: False,
         max_bytes: int = DEFAULT_FRAME_BYTES,
     ) -> None:
         """Prepares a handshake.
@@ -320,6 +319,7 @@ class LinkHandshake:
             nonce: Fresh random bytes.
             dialed_member: The member being dialed, or 0 on the listening side.
             is_connected: Returns whether another server is already connected as the member in a given `Hello`.
+            is_too_old: Returns whether the process that sent a `Hello` has turned out to be too old.
         """
         self.peer: Peer | None = None
         self.outgoing = FrameCodec()
@@ -329,19 +329,20 @@ class LinkHandshake:
         self._dialed_member = dialed_member
         self._admit = admit
         self._is_connected = is_connected
+        self._is_too_old = is_too_old
         self._max_bytes = max_bytes
         self._other: Hello | None = None
         self._other_bytes = b""
         self._version = 0
         self._own = Hello(
             MAGIC,
-            *VERSIONS,
+            *LINK_VERSIONS,
             identity.cluster_id,
             identity.member_id,
             dialed_member,
             identity.server_id,
             nonce,
-            [f"{PROCESS_FEATURE}{identity.process}", *identity.features],
+            [f"{PROCESS_FEATURE}{identity.process}", *LINK_FEATURES],
         )
         self._own_bytes = _encoder.encode(self._own)
 
@@ -410,11 +411,9 @@ class LinkHandshake:
         if hello.magic != MAGIC or len(hello.nonce) != NONCE_BYTES or hello.nonce == self._own.nonce:
             raise LinkBroken("The peer does not use the RewindDB cluster protocol.")
         self._version = min(hello.newest, self._own.newest)
-        if self._version < max(hello.oldest, self._own.oldest):
-            raise LinkRefused(
-                f"The server versions are incompatible: one supports link versions {hello.oldest} to {hello.newest},"
-                f" the other {self._own.oldest} to {self._own.newest}."
-            )
+        lacks_features = hello.newest < self._own.newest and not {*hello.features} >= {*LINK_FEATURES}
+        if self._version < max(hello.oldest, self._own.oldest) or lacks_features or self._is_too_old(hello):
+            raise LinkRefused(TOO_FAR_APART)
         if hello.cluster_id != own.cluster_id:
             raise OtherCluster(hello)
         if hello.member_id == own.member_id:

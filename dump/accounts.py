@@ -93,15 +93,11 @@ def _write_user(
     if password is False:
         return
     if isinstance(credentials, dict):
-        # Earlier versions store only one encoding of a password, which is enough for most drivers.
-        for row in (credentials, {key: value for key, value in credentials.items() if key != "latin1"}):
-            try:
-                put = r.db(SYSTEM_DATABASE).table("user_credentials").insert({**row, "id": name}, conflict="replace")
-                _expect_no_errors(session.run(f"user {name}", put))
-                return
-            except ToolFailed:
-                continue
-        warn(f"The server rejected the password of `{name}`; {outcome}.")
+        put = r.db(SYSTEM_DATABASE).table("user_credentials").insert({**credentials, "id": name}, conflict="replace")
+        try:
+            _expect_no_errors(session.run(f"user {name}", put))
+        except ToolFailed:
+            warn(f"The server rejected the password of `{name}`; {outcome}.")
         return
     warn(f"The archive does not hold the password of `{name}`; {outcome}.")
 

@@ -38,7 +38,7 @@ def copy_changes(
     notify: Callable[[str], None],
 ) -> None:
     """Writes events until they are current, or with `follow` until it is interrupted. Raises ToolFailed."""
-    give_up_s, problem, has_read = time.monotonic() + FIRST_CONNECT_S, "", False
+    give_up_s, problem = time.monotonic() + FIRST_CONNECT_S, ""
     while True:
         start: dict[str, object] = {"include_initial": initial or writer.has_begun}
         if writer.position is not None:
@@ -49,12 +49,11 @@ def copy_changes(
                     if events and problem:
                         notify("The stream continues.")
                         problem = ""
-                    has_read = has_read or bool(events)
                     writer.write(events)
                     if writer.log_index >= current_index:
                         return
         except (ReqlError, ServerUnreachable) as error:
-            failure = error if isinstance(error, ServerUnreachable) else _failure(error, database, has_read)
+            failure = error if isinstance(error, ServerUnreachable) else _failure(error, database)
             is_wrong_address = not writer.has_begun and time.monotonic() > give_up_s
             if not follow or not isinstance(failure, ServerUnreachable) or is_wrong_address:
                 raise failure from None
@@ -66,16 +65,16 @@ def copy_changes(
         time.sleep(RETRY_S)
 
 
-def _failure(error: ReqlError, database: str, has_read: bool) -> ToolFailed:
+def _failure(error: ReqlError, database: str) -> ToolFailed:
     """Translates an error of the driver, into ServerUnreachable if another attempt may succeed."""
     message = error.message
     if message.startswith("Cannot resume the changefeed"):
         hint = "To start again with a snapshot, delete the position file and give --initial."
         return ToolFailed(message.partition("  ")[0], hint)
     if "found DATABASE" in message or "optional argument `resume_after`" in message:
-        return (ServerUnreachable if has_read else ToolFailed)(  # a rolling upgrade ends
+        return ToolFailed(
             f"The server has no change streams: {message.splitlines()[0].rstrip(':.')}.",
-            "It is a RethinkDB, is in proxy mode, or has a leader of version 0.6.0 or older.",
+            "It is a RethinkDB, or is in proxy mode.",
         )
     is_missing = message == f"Database `{database}` does not exist."
     is_temporary = isinstance(error, (ReqlAvailabilityError, *CONNECTION_ERRORS)) and not is_missing

@@ -214,7 +214,7 @@ class RowLoader:
         except ReqlCompileError as error:
             if not label or LABEL_OPTION not in error.message:
                 raise
-            self._label = {}  # RethinkDB and earlier versions reject the option before writing anything
+            self._label = {}  # RethinkDB rejects the option before writing anything
             return self._insert(session, table, rows, conflict)
 
     def _retry_conflict_option(self, table: LoadedTable, rows: list[bytes], cause: ReqlError) -> Any:

@@ -140,9 +140,8 @@ def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str
     except ReqlError as error:
         if _is_missing_table(error):
             return None, 0
-        has_no_leader = NO_LEADER in error.message or "No server leads" in error.message  # as earlier releases say
         hint = "--read-outdated reads this server's own data, without a leader."
-        hint = hint if has_no_leader and not options else ""
+        hint = hint if NO_LEADER in error.message and not options else ""
         raise ToolFailed(f"Cannot take a snapshot: {error.message}", hint) from error
     finally:
         connection.close(noreply_wait=False)

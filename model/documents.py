@@ -7,6 +7,7 @@ version does not know, and every field that a released version did not store nee
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 import msgspec
@@ -66,6 +67,18 @@ class Collection(Generic[DocumentT]):
         stored, new = catalog.documents(self.name).get(key), to_datum(document)
         row: Row = new if stored is None else _merge(stored, to_datum(self._cached(key, stored)), new)
         return row
+
+    def with_defaults(self, stored: Row) -> Row:
+        """Returns a stored document with the fields that the release which wrote it did not have."""
+        return stored if stored.keys() >= self._defaults.keys() else self._defaults | stored
+
+    @cached_property
+    def _defaults(self) -> Row:
+        fields = (one for one in msgspec.structs.fields(self._type) if not one.required)
+        values = {
+            one.name: one.default_factory() if one.default is msgspec.NODEFAULT else one.default for one in fields
+        }
+        return dict(to_datum({name: value for name, value in values.items() if value is not msgspec.UNSET}))
 
     def put(self, catalog: Catalog, key: str, document: DocumentT) -> Effect:
         """Returns the effect that stores a document. The caller must hold the catalog lock."""

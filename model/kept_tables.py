@@ -13,23 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import Any, Final
+from typing import Any
 
 from rewinddb.model.catalog import Catalog, KeptTable, Table
-from rewinddb.model.documents import Collection, Document
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, DropDatabase, ReleaseTable, ReviveTable
 from rewinddb.model.scratch_databases import SCRATCH_UUID
-
-
-class KeepingRecord(Document, frozen=True, kw_only=True):
-    """Exists while the log may have effects on kept tables, which a server older than 0.9 cannot apply."""
-
-    log_index: int  # of the last `KeepTable`
-
-
-KEEPING: Final = Collection("kept_tables", KeepingRecord)
-KEEPING_KEY: Final = "newest"
 
 
 def release_effects(catalog: Catalog, table_ids: Iterable[int] | None = None) -> list[Effect]:

@@ -13,7 +13,6 @@ to the fork. A restore, a branch or a copy does not.
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable
 from itertools import pairwise
 from typing import Final
 
@@ -68,20 +67,17 @@ def inheriting_effects(catalog: Catalog, predecessor: str, successor: str, fork_
 
 
 class StretchList:
-    """Looks up a cluster's stretches in its applied catalog. `are_supported` returns whether all members know them."""
+    """Looks up a cluster's stretches in its applied catalog."""
 
-    def __init__(self, catalog: Catalog, cluster_id: str, are_supported: Callable[[], bool]) -> None:
+    def __init__(self, catalog: Catalog, cluster_id: str) -> None:
         self._catalog = catalog
         self._cluster_id = cluster_id
-        self._are_supported = are_supported
         self._revision = -1
         self._stretches: list[tuple[str, Stretch]] = []
-        self._may_name = False
 
     def name_for(self, log_index: int) -> str:
-        """Returns the stretch ID to put into a position, or "" if none is known or some member would not accept it."""
-        stretch_id, _ = self._find(log_index)
-        return stretch_id if self._may_name else ""
+        """Returns the stretch ID to put into a position, or "" if none is known."""
+        return self._find(log_index)[0]
 
     def contains(self, stretch_id: str, log_index: int) -> bool:
         return self._find(log_index)[0] == stretch_id
@@ -93,7 +89,7 @@ class StretchList:
     def _find(self, log_index: int) -> tuple[str, bool]:
         if self._revision != self._catalog.revision:
             self._revision = self._catalog.revision
-            self._stretches, self._may_name = _in_order(self._catalog, self._cluster_id), self._are_supported()
+            self._stretches = _in_order(self._catalog, self._cluster_id)
         if count := bisect_right(self._stretches, log_index, key=lambda item: item[1].first_index):
             stretch_id, stretch = self._stretches[count - 1]
             if stretch.fork_index is None or log_index <= stretch.fork_index:

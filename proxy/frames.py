@@ -276,7 +276,7 @@ def datum_frame(token: int, text: bytes) -> bytes:
 
 
 def as_atom(answer: Response) -> Response:
-    """Converts an "array" response to an "atom" for peers that lack that kind. Others are returned unchanged."""
+    """Converts an "array" response to an "atom", as the forwarding protocol needs. Others are returned unchanged."""
     if answer.kind != ARRAY:
         return answer
     return Response(ATOM, [b"[%b]" % b",".join(answer.items)], profile=answer.profile)

@@ -86,12 +86,6 @@ def view_of(body: bytes) -> str | None:
         return None
 
 
-def as_outdated(body: bytes) -> bytes:
-    """Sets the read mode "outdated" in a query that has options."""
-    kind, root, options = _queries.decode(body)
-    return msgspec.json.encode((kind, root, {**options, "read_mode": OUTDATED}))
-
-
 def root_has_trait(body: bytes, traits: int) -> bool:
     """Whether a query's outermost term has one of the traits. Checked without parsing; False if in doubt."""
     found = _ROOT_TERM.match(body)

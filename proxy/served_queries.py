@@ -31,7 +31,6 @@ from rewinddb.proxy.forward_protocol import (
     ANSWER,
     ERROR,
     NOREPLY,
-    REPORTS_READS,
     RETRY_INTERVAL_S,
     RETURNS_EMPTY,
     FeedOrder,
@@ -120,7 +119,6 @@ class ServedQueries:
         query = _ServedQuery(self, member, number, body, context)
         if chain is not None or (self._queues and connection_of(context) in self._queues):
             query.chain, context.needs_fiber = chain, True
-        query.reports_reads = bool(flags & REPORTS_READS)
         text = query.start(number, body, context)
         if text is not None:
             self.answer(member, (ANSWER, number, ATOM, [text], [], None, False))
@@ -206,7 +204,6 @@ class ServedQueries:
 class _ServedQuery(QueryEntryPoint):
     """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
 
-    reports_reads = False
     chain: tuple[int, int] | None = None  # as in START
 
     def __init__(self, owner: ServedQueries, member: int, number: int, body: bytes, context: QueryContext) -> None:
@@ -313,8 +310,8 @@ class _ServedQuery(QueryEntryPoint):
             reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
         else:
             assert answer is not None
-            reads = (answer.rows_read, answer.index_used) if self.reports_reads else ()
-            answer = as_atom(answer)  # older members do not support the "array" kind
+            reads = (answer.rows_read, answer.index_used)
+            answer = as_atom(answer)
             is_open = answer.cursor is not None
             reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open, *reads)
         order = self._owner._feed_order

@@ -44,7 +44,6 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, TABLE
 from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, RewindError
-from rewinddb.model.features import UNDO_SELECTIONS
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, SERVER_USER
@@ -97,7 +96,7 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
             writes_filter,
             readable=None if env.permissions is None else readable_uuids(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
-            folds=writes_filter.folds and _can_undo_shapes(env),
+            folds=writes_filter.folds,
         )
         lists_kept = writes_filter.only_drops and env.permissions is None  # as `undrop --list` does for `admin`
         kept = frozenset(catalog.name_of(one.table) for one in catalog.kept.values() if lists_kept)
@@ -165,15 +164,6 @@ def running_key(key: Any) -> list[Any] | None:
         case ["progress", list(running)]:
             return running
     return None
-
-
-def _can_undo_shapes(env: Env) -> bool:
-    """During a rolling upgrade the list is not folded, so that an undo accepts each of its IDs."""
-    try:
-        env.data.require_feature(UNDO_SELECTIONS)
-    except ReqlOpFailedError:
-        return False
-    return True
 
 
 def computed_table(name: str, compute: Callable[[Env, Any], object], is_open: bool = False) -> SystemTable:

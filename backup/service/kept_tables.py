@@ -7,7 +7,7 @@ no room (`kept_space`).
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -17,9 +17,8 @@ from rewinddb.backup.service.kept_space import KeptSpace, Release
 from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateTable, DropTable, ReviveTable, TableEffect
-from rewinddb.model.features import KEPT_TABLES
 from rewinddb.model.formatting import format_size
-from rewinddb.model.kept_tables import KEEPING, KEEPING_KEY, KeepingRecord, release_effects
+from rewinddb.model.kept_tables import release_effects
 from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.server.cluster.members import KEEPS_NO_HISTORY
@@ -31,11 +30,10 @@ from rewinddb.storage.table_sizes import estimate_row_bytes
 
 log = logging.getLogger("rewinddb.backup")
 
-MIN_ROWS: Final = 100_000  # a smaller table is copied in seconds, and older releases can still read the data
+MIN_ROWS: Final = 100_000  # a smaller table is copied in seconds
 MIN_BYTES: Final = 64_000_000
 MIN_SAMPLED_ROWS: Final = 20  # a test suite drops thousands of smaller tables, which are not worth measuring
 SNAPSHOT_WAIT_MS: Final = 60_000  # between releases for a member that has no room for a snapshot
-PERIOD_SUBJECT: Final = "kept_tables"  # of `SharedStatus`, for release 0.9.0: the period for a new drop, or 0
 SUBJECT: Final = "keeping"
 
 Obstacle = Callable[[Catalog], str]
@@ -77,11 +75,7 @@ class KeptTables:
         self._space = KeptSpace(server.machine, disk, checkpoints, lambda: server.cluster.is_out_of_space())
         self._releasing = document_update_task("the release of dropped tables")
         self._released_ms = 0
-        self._last_release: tuple[KeepingRecord, int] | None = None  # a log index after the last effect on them
         server.shared_status.publish(SUBJECT, self._own_keeping)
-        server.shared_status.publish(
-            PERIOD_SUBJECT, lambda: 0 if (own := self._own_keeping()).is_short else own.period_ms
-        )
         server.replica.keep_dropped_tables = self._keep_dropped
 
     # -- dropping
@@ -108,7 +102,6 @@ class KeptTables:
             log.info("the rows of dropped tables are deleted at once, because %s", reason)
             return effects
         log_index, now_ms = server.replica.next_index(), server.log_time.retention_ms()
-        record = KEEPING.put(catalog, KEEPING_KEY, KeepingRecord(log_index=log_index))
 
         def keeping(effect: Effect) -> Effect:
             drop = DropTable.of(effect)
@@ -119,7 +112,7 @@ class KeptTables:
                 table, catalog.database_name(table), log_index, now_ms, sizes[table.table_id]
             ).keep_effect()
 
-        return [record, *map(keeping, effects)]
+        return list(map(keeping, effects))
 
     def _size_if_large(self, table: Table) -> int:
         """Estimates the bytes of a table's rows. Returns 0 for a table that is not worth keeping."""
@@ -148,12 +141,8 @@ class KeptTables:
         for member in cluster.members.values():
             if member.member_id == cluster.member_id:
                 continue
-            if KEPT_TABLES not in member.features:
-                members[member.name] = Keeping(0, "has an older version")
-            elif (keeping := shared.of(member.member_id, SUBJECT)) is not None:
+            if (keeping := shared.of(member.member_id, SUBJECT)) is not None:
                 members[member.name] = msgspec.convert(keeping, Keeping)
-            elif (period_ms := shared.of(member.member_id, PERIOD_SUBJECT)) is not None:
-                members[member.name] = Keeping(period_ms, "is short of space, is damaged or keeps no history")
             elif KEEPS_NO_HISTORY in member.features:
                 members[member.name] = Keeping(0, KEEPS_NO_HISTORY)
         return members
@@ -170,13 +159,8 @@ class KeptTables:
         documents = self._server.documents
         catalog = documents.catalog()
         self._space.tick(self._server.cluster.name, self._server.log_time.retention_ms())
-        if not documents.is_leader():
-            self._last_release = None
-        elif catalog.kept:
-            if self._due(catalog):
-                self._releasing.start(self._release)
-        elif self._has_left_log(catalog):
-            self._releasing.start(documents.change, self._forget)
+        if documents.is_leader() and catalog.kept and self._due(catalog):
+            self._releasing.start(self._release)
 
     def _due(self, catalog: Catalog) -> dict[int, str]:
         """Returns the tables to release now, with the reason."""
@@ -214,16 +198,3 @@ class KeptTables:
             log.info(
                 "deleting the rows of the dropped table %s (%s): %s", kept.name, format_size(kept.row_bytes), reason
             )
-
-    def _has_left_log(self, catalog: Catalog) -> bool:
-        """Whether the log has lost all effects on kept tables, so that an older server could join by a snapshot."""
-        record = KEEPING.get(catalog, KEEPING_KEY)
-        if record is None or catalog.kept:
-            return False
-        if self._last_release is None or self._last_release[0] != record:
-            self._last_release = record, self._server.machine.applied_index
-        return self._server.log_store.first_index() > self._last_release[1]
-
-    def _forget(self, catalog: Catalog) -> Iterator[Effect]:
-        if self._has_left_log(catalog):
-            yield KEEPING.delete(KEEPING_KEY)

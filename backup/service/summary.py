@@ -11,7 +11,7 @@ from rewinddb.model.issue import Issue
 
 
 class VaultSummary(msgspec.Struct, frozen=True):
-    """The state of one vault. New fields must have defaults, for members of earlier versions.
+    """The state of one vault. New fields must have defaults, for members of the previous release.
 
     Attributes:
         images: number of whole-server backups at the last listing; None if it has not been listed.
@@ -32,7 +32,7 @@ class VaultSummary(msgspec.Struct, frozen=True):
 
 
 class BackupSummary(msgspec.Struct, frozen=True):
-    """The state of all backups. `age_s` is the newest whole-server one's; `reach` is None from earlier versions."""
+    """The state of all backups. `age_s` is the newest whole-server one's."""
 
     issues: list[Issue]
     age_s: float | None

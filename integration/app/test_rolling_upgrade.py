@@ -13,9 +13,11 @@ from integration.kit.cluster_clients import prepare, run_clients
 from integration.kit.clusters import Cluster, Member
 from integration.kit.deployed.deployment import SecureCluster
 from integration.kit.ordered_writes import OrderedWrites
-from integration.kit.releases import PREVIOUS
+from integration.kit.releases import PREVIOUS, RELEASES, Release
+from integration.kit.server_watch import expect_exit
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND
+from rewinddb.app.server_process import COMMAND, StartupFailed
+from rewinddb.consensus.releases import TOO_FAR_APART
 
 SYSTEM = r.db("rethinkdb")
 TARGETS = SYSTEM.table("alert_targets")
@@ -114,3 +116,25 @@ def test_peers_of_both_versions_found_one_cluster(tmp_path, previous):
             )
         cluster.wait_for_voters(2)
         assert {row["name"] for row in cluster.rows()} == {"old", "new"}
+
+
+@pytest.mark.parametrize("commit", [RELEASES[0], *RELEASES[-3:-1]])
+def test_older_release_is_refused_with_advice_that_works(tmp_path, commit):
+    older = Release(commit).install()
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[older])) as cluster:
+        leader = cluster.grow(3).leader()
+        conn, upgraded = leader.connect(), cluster.followers()[0]
+        r.table_create("t").run(conn)
+        assert upgraded.process.stop() == 0
+        upgraded.start(command=COMMAND)
+        for member in cluster.members:
+            wait_until(lambda member=member: TOO_FAR_APART in member.process.output, f"the advice on {member.name}")
+        r.table("t").insert({"id": "after the refusal"}).run(conn)
+        assert r.table("t", read_mode="outdated").is_empty().run(upgraded.connect())
+
+        cluster.restart(command=COMMAND)
+        assert r.table("t").count().run(upgraded.connect()) == 1
+        expect_exit("more than one release apart")
+        with pytest.raises(StartupFailed, match="Stop all members"):
+            cluster.add(command=older)
+        assert len(cluster.rows()) == 3

@@ -17,7 +17,6 @@ from rewinddb.migration.replication.worker.address import parse_address
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Document
 from rewinddb.reql.context.permissions import ADMIN, LOCAL, SYSTEM_DB
-from rewinddb.server.cluster import members
 
 DAY_S: Final = 86_400
 MAX_LISTED_NAMES: Final = 10
@@ -163,13 +162,6 @@ def backup_problems(backups: BackupSummary) -> Iterator[Problem]:
             yield Problem.fatal(issue.description, "`rewinddb status` shows all issues.")
     if backups.age_s is None or backups.age_s > DAY_S:
         yield Problem.fatal("There is no backup from the last day.", "`rewinddb backup` takes one.")
-
-
-def member_problems(name: str, features: Collection[str], is_silent: bool) -> Iterator[Problem]:
-    if is_silent:
-        yield Problem.fatal(f"Server {name} does not respond.", "Start it, or remove it from the cluster.")
-    elif members.CUT_OVERS not in features:
-        yield Problem.fatal(f"Server {name} runs a version that does not support cutovers.", "Upgrade it.")
 
 
 def format_names(names: Collection[str]) -> str:

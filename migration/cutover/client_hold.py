@@ -16,7 +16,6 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.control_messages import Control
-from rewinddb.server.cluster.members import CONFIRMS_RELEASE
 
 log = logging.getLogger("rewinddb.server")
 
@@ -60,7 +59,6 @@ class ClientHold:
         return [
             info.name
             for member, info in self._members.members.items()
-            if CONFIRMS_RELEASE in info.features
             if self._reports.get(member) != _release_id(job_id)
         ]
 

@@ -186,8 +186,9 @@ class CutoverService:
 
     def _member_problems(self) -> Iterator[Problem]:
         for member in self._members():
-            is_silent = self._server.cluster.status_of(member.member_id) is None
-            yield from checks.member_problems(member.name, member.features, is_silent)
+            if self._server.cluster.status_of(member.member_id) is None:
+                problem = f"Server {member.name} does not respond."
+                yield Problem.fatal(problem, "Start it, or remove it from the cluster.")
 
     def _replaced_status(self) -> SourceStatus | None:
         catalog, reverse = self._documents.catalog(), self.reverse_replication

@@ -148,7 +148,7 @@ class FeedHub:
         self._tables: dict[int, _TableChannels] = {}
         self.is_shared = is_shared
         self.live: LiveRegistry | None = None  # a reader process has none
-        self.stretches = StretchList(Catalog(), "", lambda: False)  # replaced once the server has opened its catalog
+        self.stretches = StretchList(Catalog(), "")  # replaced once the server has opened its catalog
         self.streams = StreamRegistry(lambda: progress()[0], later, seconds)
         self.write_batch: AbstractContextManager[None] = nullcontext()  # may hold back responses until it ends
         self._polled = FeedChannel()

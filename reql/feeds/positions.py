@@ -3,8 +3,6 @@
 A position is `<cluster>:<part>,<part>...[s<stretch>]`, with one part for each feed of the query, so that the feeds of a
 union need no common order. A part is `<log index>-<ordinal>[.<copies>]t<table ID>[i<index ID>]`, with all numbers in
 hex. The stretch (`model/stretches`) is that of the highest log index.
-
-Up to version 0.5, a position had no stretch. Up to version 0.3, it was `<cluster>:<log index>-<ordinal>`.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ REFUSED: Final = "Cannot resume the changefeed"  # clients recognize a refused p
 
 _CLUSTER_ID: Final = re.compile(r"[0-9a-f-]+")
 _STRETCH_ID: Final = re.compile(r"[0-9a-f]{16}")
-_PART: Final = re.compile(r"(N)-(N)(?:\.(N))?(?:t(N)(?:i(N))?)?".replace("N", "[0-9a-f]{1,16}"))
+_PART: Final = re.compile(r"(N)-(N)(?:\.(N))?t(N)(?:i(N))?".replace("N", "[0-9a-f]{1,16}"))
 
 
 class Progress(NamedTuple):
@@ -52,14 +50,14 @@ class FeedSource(NamedTuple):
 
 
 class Part(NamedTuple):
-    """The progress of one feed. `source` is None in a position of an earlier version."""
+    """The progress of one feed."""
 
     progress: Progress
-    source: FeedSource | None
+    source: FeedSource
 
 
 class Position(NamedTuple):
-    """`stretch_id` is empty in a position from a cluster with members of an earlier version."""
+    """`stretch_id` is empty if the log index precedes the cluster's first stretch."""
 
     cluster_id: str
     parts: tuple[Part, ...]
@@ -96,7 +94,7 @@ def parse_position(text: str) -> Position:
             reason = f"`{text[:200]}` is not a changefeed position, as a feed with `include_positions` returns it"
             raise refusal(reason, ReqlQueryLogicError)
         progress = Progress(*(int(number, 16) for number in match.groups()[:3] if number))
-        parts.append(Part(progress, FeedSource(int(match[4], 16), int(match[5] or "0", 16)) if match[4] else None))
+        parts.append(Part(progress, FeedSource(int(match[4], 16), int(match[5] or "0", 16))))
     return Position(found, tuple(parts), stretch_id)
 
 
@@ -111,6 +109,6 @@ def part_for(position: Sequence[Part], sources: Sequence[FeedSource], number: in
     usable = [
         Part(progress if progress.copies == ALL else progress._replace(copies=0), source)
         for progress, source in position
-        if source is None or (source.table_id == table_id and (not index_id or source.index_id in (0, index_id)))
+        if source.table_id == table_id and (not index_id or source.index_id in (0, index_id))
     ]
     return min(usable, key=lambda part: part.progress, default=None)

@@ -111,7 +111,7 @@ def check_replayable(env: Env, position: Position, progress: Progress, until: in
     #     after a rollback      ── 90 ── 100 ── 120     stretch b from entry 91 on
     #
     # Resuming after 100 would keep ten lost changes in the subscriber's copy, and skip ten new ones.
-    if position.stretch_id and not is_listed:
+    if not hub_of(env).stretches.contains(position.stretch_id, position.log_index):
         raise refusal(
             f"log entry {position.log_index} of the position is not part of this server's history, which may have been "
             "rolled back"

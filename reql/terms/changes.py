@@ -27,7 +27,7 @@ from rewinddb.reql.feeds.change_stream.tables import StreamPosition
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.hub import Selector, hub_of
 from rewinddb.reql.feeds.limit import MAX_STEPS, LimitFeed
-from rewinddb.reql.feeds.positions import Position, parse_position, refusal
+from rewinddb.reql.feeds.positions import parse_position
 from rewinddb.reql.feeds.ranking import SliceOrder
 from rewinddb.reql.feeds.resumable import ResumablePointFeed, ResumableRangeFeed
 from rewinddb.reql.feeds.resume import require_history
@@ -91,7 +91,6 @@ def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
         return _with_path(_row_feed(env, value, options), (*path, 0))
     stream = as_stream(env, value)
     if isinstance(stream, UnionStream):
-        _refuse_earlier_position(options.resume_after, "a union")
         feeds: list[Stream] = [
             _stream_feed(env, part, options._replace(query=options.query and (options.query, number)), path)
             for number, part in enumerate(_union_inputs(stream))
@@ -180,8 +179,6 @@ def _options(env: Env, optargs: dict[str, Any], shared: SharedPart | None = None
     if queue_size < 1:
         fail(f"Illegal changefeed queue size `{queue_size}`.  (Must be >= 1.)")
     resume_after = None if (text := _resume_after(optargs)) is None else parse_position(text)
-    if squash_s is not None:
-        _refuse_earlier_position(resume_after, "`squash`")
     heartbeat_s = optargs.get("heartbeat")
     if heartbeat_s is not None and not MIN_HEARTBEAT_S <= heartbeat_s <= MAX_HEARTBEAT_S:
         fail(f"`heartbeat` must be between {MIN_HEARTBEAT_S} and {MAX_HEARTBEAT_S} seconds.", "heartbeat")
@@ -204,11 +201,6 @@ def _resume_after(optargs: dict[str, Any]) -> str | None:
     if "resume_after" in optargs and optargs.get("include_initial"):
         fail("Cannot use both `resume_after` and `include_initial`.", "resume_after")
     return optargs.get("resume_after")
-
-
-def _refuse_earlier_position(position: Position | None, feature: str) -> None:
-    if position is not None and position.parts[0].source is None:
-        raise refusal(f"the position is from an earlier version of RewindDB, and could skip changes with {feature}")
 
 
 def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> FeedStream:

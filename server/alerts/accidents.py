@@ -157,7 +157,7 @@ class AccidentReporter:
                     yield FINDINGS.put(catalog, found.key, replace(found, is_reported=True))
         yield from accident_effects(catalog, protected, now_ms)
         yield from SHAPES.changes(
-            catalog, dict(sorted(shapes.items(), key=lambda item: item[1].days[-1])[-MAX_SHAPES:])
+            catalog, dict(sorted(shapes.items(), key=lambda item: item[1].newest_ms)[-MAX_SHAPES:])
         )
         reports.sort(key=lambda report: (report.found.time_ms, report.found.first_index))
         for found, text, _ in reports:

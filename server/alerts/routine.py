@@ -36,10 +36,14 @@ class Occasion(Document, frozen=True, kw_only=True):
 
 
 class ShapeHistory(Document, frozen=True, kw_only=True):
-    """The occasions of one shape, oldest first. Release 0.8.0 evicts shapes by `days`, which has the newest day."""
+    """The occasions of one shape, oldest first. `days` has the newest day, without which a leader of 0.10.0 fails."""
 
     days: Sequence[tuple[int, int]] = ()
     occasions: Sequence[Occasion] = ()
+
+    @property
+    def newest_ms(self) -> int:
+        return self.occasions[-1].time_ms if self.occasions else 0
 
     def including(self, findings: Sequence[DestructiveQuery]) -> ShapeHistory:
         """Adds findings of one burst. Those that continue an occasion extend it."""

@@ -47,7 +47,7 @@ class _Request:
             self._finish(is_confirmed=False)
         elif node.follower_reads.can_confirm():
             node.follower_reads.confirm(self._on_outcome)
-        else:  # a leader without a lease, a follower of an older leader, or one that lags
+        else:  # a leader without a lease, or a follower that lags
             node.read_index(self._on_outcome)
 
     def _on_outcome(self, error: Exception | None) -> None:

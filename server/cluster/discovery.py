@@ -21,6 +21,7 @@ from twisted.internet.protocol import Factory, Protocol
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.link_protocol import encode_refusal
 from rewinddb.consensus.messages import ConfState
+from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.undecodable import UNDECODABLE
@@ -46,7 +47,6 @@ from rewinddb.server.cluster.discovery_state import read_discovery_state, update
 from rewinddb.server.cluster.join import server_name
 from rewinddb.server.cluster.join_protocol import encode_refusal as refusal
 from rewinddb.server.cluster.listener import ClusterPortFactory, DiscoveryEndpoint
-from rewinddb.server.cluster.members import FEATURES
 from rewinddb.server.cluster.quorum_recovery import FoundNewCluster, JoinNewCluster, ResumeMembership, recovery_step
 from rewinddb.server.cluster.sealed_exchange import peer_key
 from rewinddb.server.cluster.startup_ports import StartupPorts
@@ -141,7 +141,7 @@ class PeerDiscovery:
             predecessor=state.predecessor,
             bootstraps=bool(settings.bootstrap.vault),
         )
-        self._search = PeerSearch(peer_state, self, VERSION, FEATURES, peer_for_hostname(names))
+        self._search = PeerSearch(peer_state, self, VERSION, MEMBER_FEATURES, peer_for_hostname(names))
 
     def find(self, bootstrap: BootstrapAttempt | None) -> None:
         """Finds or founds a cluster, and records this server's address. Raises StartupInterrupted or RewindError."""

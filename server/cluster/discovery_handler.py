@@ -14,6 +14,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
+from rewinddb.consensus.releases import TOO_FAR_APART, is_too_old
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.server.cluster.cluster import Cluster
@@ -99,6 +100,8 @@ class DiscoveryHandler:
                 "writes, restart all servers with --as-new-cluster (docs/disaster-recovery.md)."
             )
         is_learner = False
+        if is_too_old(request.program):
+            raise JoinRefused(TOO_FAR_APART)
         for member in list(cluster.members.values()):
             if member.address == request.address and member.server_id != request.server_id:
                 if cluster.status_of(member.member_id) is not None:

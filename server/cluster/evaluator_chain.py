@@ -43,7 +43,6 @@ def evaluator_chain(
         node,
         tables=lambda: cluster.remote_tables,
         forwarder=lambda: forwarder,
-        has_feature=cluster.links.has_feature,
     )
     forwarder: Forwarder = Forwarder(
         router,

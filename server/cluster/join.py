@@ -16,6 +16,7 @@ from typing import Final
 import click
 
 from rewinddb.conf.settings import Settings, Tls
+from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.errors import RewindError
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.join_protocol import (
@@ -28,7 +29,7 @@ from rewinddb.server.cluster.join_protocol import (
     Membership,
     decode_token,
 )
-from rewinddb.server.cluster.members import FEATURES, split_address
+from rewinddb.server.cluster.members import split_address
 from rewinddb.server.host.data_directory import DataDirectory
 
 log = logging.getLogger("rewinddb.server")
@@ -99,7 +100,7 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
                 name=server_name(settings),
                 address=advertised_address(settings, settings.cluster.port),
                 program=VERSION,
-                features=list(FEATURES),
+                features=list(MEMBER_FEATURES),
             )
             try:
                 return request.decode_response(_exchange(address, request.to_bytes(), settings.cluster.tls))

@@ -18,6 +18,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.consensus.connections import describe_tls_error
 from rewinddb.consensus.handshake import MAC_BYTES, AuthenticationFailed, KeyExchange
+from rewinddb.consensus.releases import TOO_FAR_APART, is_too_old
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.operating_system.open_files import DESCRIPTORS
@@ -232,6 +233,8 @@ class JoinHandler:
         reason = refusal_reason(document, request, cluster.cluster_id, self._now_ms())
         if reason or document is None:
             raise JoinRefused(reason)
+        if is_too_old(payload.program):
+            raise JoinRefused(TOO_FAR_APART)
         membership = add_member(cluster, self._secret, payload, payload.invitation_id)
         return request.grant(KeyExchange(bytes.fromhex(document.key)), membership)
 

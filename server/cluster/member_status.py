@@ -44,9 +44,9 @@ class MemberStatus(msgspec.Struct, array_like=True):
     """The longest WAL fsync in the last minute."""
     is_stopping: bool = False
     storage: StorageStatus | None = None
-    """None from a version that does not check its storage."""
-    slow_seconds: int | None = None
-    """The seconds of the last minute with a long stall or fsync. None from a version that does not count them."""
+    """None on a branch, which does not check its storage."""
+    slow_seconds: int = 0
+    """The seconds of the last minute with a long stall or fsync."""
     is_disk_full: bool = False
     """It would refuse writes as the leader. As a follower it uses its reserve for them."""
     progress: Progress = Progress()

@@ -17,12 +17,11 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 
 from rewinddb.consensus.messages import ChangeKind, ConfState, MemberChange
+from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.digits import parse_port
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
-from rewinddb.model.features import GATED_FEATURES, JOB_FEATURES, KEPT_TABLES, LOG_STRETCHES
-from rewinddb.model.stretches import StretchList
 from rewinddb.server.system_tables.server_info import SERVERS
 
 MEMBERS: Final = "members"
@@ -34,22 +33,7 @@ REMOVED: Final = "removed"
 
 CAUGHT_UP_ENTRIES: Final = 1000  # a learner within this many entries of the leader may be promoted
 
-CUT_OVERS: Final = "cut-overs"  # feature: knows which server answers its clients during a cutover
-CONFIRMS_RELEASE: Final = "confirmed releases"  # feature: reports when its clients resume after a cutover
 KEEPS_NO_HISTORY: Final = "keeps no history"  # added for `checkpoints.disk_percent: 0`, so that no table is kept
-FEATURES: Final = (
-    "checkpoint snapshots",
-    "joint changes",
-    "images by followers",
-    "packed rows",
-    CUT_OVERS,
-    CONFIRMS_RELEASE,
-    LOG_STRETCHES,
-    KEPT_TABLES,
-    *GATED_FEATURES,
-    *JOB_FEATURES,
-)
-"""The features that a member reports. Members of the first release use one only if all members have it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,14 +97,6 @@ def read_member_documents(catalog: Catalog, cluster_id: str) -> dict[int, Member
 _FIELDS: Final = frozenset(Member.__dataclass_fields__)
 
 
-def stretch_list(catalog: Catalog, cluster_id: str) -> StretchList:
-    def are_supported() -> bool:
-        members = current_members(catalog, cluster_id).values()
-        return len(members) == 1 or all(LOG_STRETCHES in member.features for member in members)
-
-    return StretchList(catalog, cluster_id, are_supported)
-
-
 def delete_foreign_members(catalog: Catalog, cluster_id: str) -> list[Effect]:
     """Returns the effects that delete the members and invitations of the cluster from which data was restored."""
     documents = catalog.documents(MEMBERS).items()
@@ -158,7 +134,7 @@ class LocalMember:
     address: str
     version: str
     peers: Mapping[int, str]  # the other members' addresses when this server joined
-    features: tuple[str, ...] = FEATURES
+    features: tuple[str, ...] = MEMBER_FEATURES
 
 
 @dataclass(frozen=True, slots=True)

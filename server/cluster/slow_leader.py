@@ -9,13 +9,10 @@ from typing import Final
 
 from rewinddb.server.cluster.health import MIN_ADVANTAGE
 from rewinddb.server.cluster.member_status import MemberStatus
-from rewinddb.server.cluster.progress import SLOW_S
 
 MAX_SUCCESSOR_STALL_MS: Final = 1000.0  # longer stalls skip ticks, so the slow seconds understate them
 
 
 def is_much_faster(other: MemberStatus, leader: MemberStatus) -> bool:
     longest_ms = max(other.stall_ms, other.sync_ms)
-    if other.slow_seconds is None:
-        return longest_ms <= 1000 * SLOW_S
-    return longest_ms < MAX_SUCCESSOR_STALL_MS and other.slow_seconds * MIN_ADVANTAGE <= (leader.slow_seconds or 0)
+    return longest_ms < MAX_SUCCESSOR_STALL_MS and other.slow_seconds * MIN_ADVANTAGE <= leader.slow_seconds

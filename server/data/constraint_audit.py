@@ -1,8 +1,7 @@
 """Reports constraints that were lost, and rows that violate a unique index or a schema, on the leader.
 
-Only a leader of an earlier release lets such rows in. Every leader therefore records its `raft_term` for each kind of
-constraint, once it knows that none is violated. A new leader scans the indexes and tables unless its predecessor did
-so, and scans those of each restored table.
+Writes never let such rows in, but a restored table may hold some that a release without the constraint accepted. So the
+leader scans each unique index and each table with a schema once, and records those that are clean.
 """
 
 from __future__ import annotations
@@ -34,13 +33,11 @@ ENTRIES_PER_TICK: Final = 10_000  # a violated constraint is scanned again at ab
 QUERY: Final = "audit of constraints"  # the query text in the log
 
 
-class CleanTerm(Document, frozen=True, kw_only=True):
-    """No constraint of one kind was violated under the leader of this `raft_term`."""
-
-    raft_term: int
+class Clean(Document, frozen=True):
+    """No row violates a constraint. The key is the ID of a unique index, or of a table with a schema."""
 
 
-CLEAN_TERM: Final = Collection("unique_audit", CleanTerm)
+CLEAN: Final = Collection("clean_constraints", Clean)
 
 
 class ConstraintAudit:
@@ -62,9 +59,8 @@ class ConstraintAudit:
             return
         catalog = self._data.catalog
         if self._raft_term != (raft_term := self._current_term()):
-            kinds = [kind for kind in _KINDS if CLEAN_TERM.get(catalog, kind) == CleanTerm(raft_term=raft_term - 1)]
             self._raft_term, self._revision, self._violated = raft_term, -1, {}
-            self._clean = {one for kind in kinds for one in _KINDS[kind](catalog)}
+            self._clean = set(map(int, catalog.documents(CLEAN.name)))
         self._violated = {one: ticks - 1 for one, ticks in self._violated.items()}
         if self._revision != catalog.revision or any(ticks <= 0 for ticks in self._violated.values()):
             self._task.start(self._fibers.run_task, self._run)
@@ -75,7 +71,7 @@ class ConstraintAudit:
             self._revision = data.catalog.revision
             self._commit(lambda catalog: catch_up_effects(catalog.snapshot(), self._fibers.maybe_yield))
             if self._scan():
-                self._commit(self._term_effects)
+                self._commit(self._clean_effects)
             else:
                 self._revision = -1
         except (ReqlError, RewindError) as error:
@@ -107,9 +103,10 @@ class ConstraintAudit:
                 self._clean.add(one)
         return True
 
-    def _term_effects(self, catalog: Catalog) -> list[Effect]:
-        kinds = [kind for kind, find in _KINDS.items() if (ids := find(catalog).keys()) and ids <= self._clean]
-        return CLEAN_TERM.changes(catalog, dict.fromkeys(kinds, CleanTerm(raft_term=self._raft_term)))
+    def _clean_effects(self, catalog: Catalog) -> list[Effect]:
+        recorded, clean = catalog.documents(CLEAN.name).keys(), set(map(str, self._clean))
+        added = [CLEAN.put(catalog, key, Clean()) for key in sorted(clean - recorded)]
+        return [*added, *map(CLEAN.delete, sorted(recorded - clean))]
 
     def _commit(self, effects: Callable[[Catalog], list[Effect]]) -> None:
         if effects(self._data.catalog):
@@ -157,6 +154,3 @@ def _unique_indexes(catalog: Catalog) -> dict[int, int]:
 def _schema_tables(catalog: Catalog) -> dict[int, int]:
     """Like `_unique_indexes`. Tables and indexes take their IDs from one sequence."""
     return {table.table_id: table.table_id for table in constrained_tables(catalog) if schema_of(table)}
-
-
-_KINDS: Final = {"leader": _unique_indexes, "schemas": _schema_tables}  # by their keys in CLEAN_TERM

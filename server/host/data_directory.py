@@ -48,11 +48,6 @@ SECRET_BYTES = 32
 PID_BYTES = 16
 READER_EXIT_TIMEOUT_S = 5.0  # how long to wait for the readers of a killed server to exit
 LOCK_POLL_INTERVAL_S = 0.01
-OPTIONAL_FIELDS = (
-    "alone_in",
-    "is_separating",
-    "doubt",
-)  # unknown to earlier versions, so written only when set
 STAGING = "staging"
 RESTORING_SUFFIX = ".restoring"  # of a data directory that a restore has not completed
 _INCOMING = "incoming"
@@ -375,8 +370,7 @@ class DataDirectory:
         self._write_identity(self.identity)
 
     def _write_identity(self, identity: Identity) -> None:
-        document = {name: value for name, value in asdict(identity).items() if name not in OPTIONAL_FIELDS or value}
-        self.replace_file("identity.json", json.dumps(document, indent=2))
+        self.replace_file("identity.json", json.dumps(asdict(identity), indent=2))
 
     def replace_file(self, name: str, text: str) -> None:
         """Atomically and durably replaces a small file."""
@@ -401,9 +395,7 @@ class DataDirectory:
     def _read_identity(self) -> Identity:
         path = self.path / "identity.json"
         try:
-            document = json.loads(path.read_text(encoding="utf-8"))
-            document.pop("asked_name", None)  # stored here by some unreleased builds
-            identity = Identity(**document)
+            identity = Identity(**json.loads(path.read_text(encoding="utf-8")))
         except (OSError, ValueError, TypeError, AttributeError) as error:
             raise Corrupt(f"{path} cannot be read: {error}", "Restore it from a copy of this directory.") from error
         if identity.format != FORMAT:

@@ -162,10 +162,8 @@ class Comparisons:
         cluster = self._server.cluster
         reports = {member_id: MemberReport(one.name) for member_id, one in sorted(cluster.members.items())}
         for member_id, report in reports.items():
-            if (status := cluster.status_of(member_id)) is None:
+            if cluster.status_of(member_id) is None:
                 report.problems.append("not checked: it is unreachable")
-            elif status.storage is None:
-                report.problems.append("not checked: it runs an older version")
         return reports or {cluster.member_id: MemberReport(cluster.name)}
 
     async def _compare(self, reports: dict[int, MemberReport], is_paced: bool) -> int | None:

@@ -20,7 +20,7 @@ from rewinddb.model.errors import Corrupt
 from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, UNREADABLE, Finding
 from rewinddb.server.cluster.control_messages import KIND_BYTES, Control
-from rewinddb.server.cluster.service import CHECKS_STORAGE, ClusterService
+from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.integrity.history import LocalHistory
@@ -66,9 +66,7 @@ class Refills:
         sound = {
             member: (status.applied_index >= needed or member == cluster.leader_id, not status.is_disk_low)
             for member in {*self._server.node.core.others, cluster.leader_id or 0}
-            if self._links.has_feature(member, CHECKS_STORAGE)
-            and (status := cluster.status_of(member))
-            and not status.is_damaged
+            if self._links.is_linked(member) and (status := cluster.status_of(member)) and not status.is_damaged
         }
         best = max(sound, key=lambda one: (sound[one], one == self._source, one == cluster.leader_id), default=None)
         return None if cluster.is_sole_voter else best

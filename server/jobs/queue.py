@@ -249,9 +249,9 @@ class JobQueue(Generic[JobT]):
 
     def rows(self) -> list[Row]:
         """Like `jobs`, as table rows."""
-        catalog, job = self.documents.catalog(), self._unfinished()
+        catalog, job, complete = self.documents.catalog(), self._unfinished(), self.collection.with_defaults
         return [
-            self.collection.row(catalog, key, job.row) if job and key == job.id else row
+            self.collection.row(catalog, key, job.row) if job and key == job.id else complete(row)
             for key, row in catalog.documents(self.collection.name).items()
         ]
 

@@ -120,10 +120,7 @@ class QueryStatsTable:
         replies = self._call_members(env, subject, row_id, servers.keys())
         if silent := servers.keys() - replies.keys():
             name = servers[min(silent)].identifier("name")
-            raise ReqlOpFailedError(
-                f"Server `{name}` did not reply to a request for its `{QUERY_STATS}`. "
-                "Try again, or upgrade it if it runs an earlier version."
-            )
+            raise ReqlOpFailedError(f"Server `{name}` did not reply to a request for its `{QUERY_STATS}`. Try again.")
         return [(servers[server_id].identifier(identifier_format), reply) for server_id, reply in replies.items()]
 
 

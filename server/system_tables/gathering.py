@@ -129,7 +129,7 @@ class GatheredSource(WritableSystemTableSource):
         return found
 
     def _labelled(self, row: Row, server: ClusterServer) -> Row:
-        """Adds the field `server`, which members of earlier releases omit."""
+        """Adds the field `server`."""
         return {"server": server.identifier(self._identifier_format), **row} if self._rules.names_server else row
 
     def _warn_of(self, server: str) -> None:

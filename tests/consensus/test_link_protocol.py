@@ -25,6 +25,7 @@ from rewinddb.consensus.link_protocol import (
     LinkIdentity,
     LinkRefused,
 )
+from rewinddb.consensus.releases import LINK_FEATURES
 
 ONE = LinkIdentity("cluster", 1, "server-1", b"a secret of the cluster")
 TWO = LinkIdentity("cluster", 2, "server-2", b"a secret of the cluster")
@@ -63,12 +64,14 @@ class Ends:
 def test_handshake_completes_with_any_chunking(cut: int) -> None:
     ends = Ends()
     ends.talk(cut)
-    assert ends.dialer.peer == link_protocol.Peer(2, "server-2", 2)
-    assert ends.listener.peer == link_protocol.Peer(1, "server-1", 2)
+    assert ends.dialer.peer == link_protocol.Peer(2, "server-2", 3)
+    assert ends.listener.peer == link_protocol.Peer(1, "server-1", 3)
 
 
-def test_wire_format_matches_earlier_versions() -> None:
+def test_wire_format_matches_earlier_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rolling upgrades depend on this. A different format needs a new protocol version."""
+    monkeypatch.setattr(link_protocol, "LINK_VERSIONS", (2, 2))
+    monkeypatch.setattr(link_protocol, "LINK_FEATURES", ())
     dialer, listener = LinkHandshake(ONE, b"d" * 32, dialed_member=2), LinkHandshake(TWO, b"l" * 32)
     expected_text = [dialer.begin()]
     assert list(listener.receive(expected_text[0], expected_text.append)) == []
@@ -169,14 +172,12 @@ def test_other_cluster_is_refused() -> None:
     assert ends.refusals == [reason, f"The other server refuses the link: {reason}"]
 
 
-@pytest.mark.parametrize(
-    ("versions", "agreed"), [((1, 2), 2), ((2, 9), 2), ((1, 9), 2), ((1, 1), None), ((3, 3), None)]
-)
+@pytest.mark.parametrize(("versions", "agreed"), [((2, 2), 2), ((3, 4), 3), ((1, 1), None), ((4, 5), None)])
 def test_highest_common_version_is_used(
     versions: tuple[int, int], agreed: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ends = Ends()
-    monkeypatch.setattr(link_protocol, "VERSIONS", versions)
+    monkeypatch.setattr(link_protocol, "LINK_VERSIONS", versions)
     ends.listener = LinkHandshake(TWO, b"l" * 32)
     ends.talk()
     assert [end.peer and end.peer.version for end in (ends.dialer, ends.listener)] == [agreed, agreed]
@@ -213,12 +214,16 @@ def test_large_frame_mac_matches_earlier_versions() -> None:
         assert frame[5:21] == Poly1305.generate_tag(own_key.digest(), payload)
 
 
-def test_incompatible_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    ends = Ends()
-    monkeypatch.setattr(link_protocol, "VERSIONS", (7, 9))
-    ends.listener = LinkHandshake(TWO, b"l" * 32)
-    ends.talk()
-    assert "7 to 9" in ends.refusals[0]
+@pytest.mark.parametrize(("versions", "features"), [((4, 5), LINK_FEATURES), ((2, 2), LINK_FEATURES[:-1])])
+def test_distant_release_is_refused_with_advice(
+    versions: tuple[int, int], features: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patches:
+        patches.setattr(link_protocol, "LINK_VERSIONS", versions)
+        patches.setattr(link_protocol, "LINK_FEATURES", features)
+        hello = LinkHandshake(ONE, b"d" * 32, dialed_member=2).begin()
+    with pytest.raises(link_protocol.LinkRefused, match="Stop all members"):
+        list(LinkHandshake(TWO, b"l" * 32).receive(hello, bytes))
 
 
 def test_out_of_order_handshake_breaks_link() -> None:

@@ -136,14 +136,6 @@ def test_rejected_user_does_not_block_others() -> None:
     assert count == 1 and warned == ["The user `ann` was not restored: refused"]
 
 
-def test_older_server_gets_single_password_encoding() -> None:
-    credentials = {**CREDENTIALS, "latin1": CREDENTIALS}
-    session = RecordingSession([], refuse='"latin1"')
-    count, _, warned = restored(session, [{"id": "ann", "password": True, "credentials": credentials}])
-    assert count == 1 and not any("random" in line for line in warned)
-    assert any('"stored_key"' in recorded for recorded in session.queries)
-
-
 def test_server_rejection_is_a_warning() -> None:
     assert restored(RecordingSession([], refuse='"users"'), [{"id": "ann", "password": False}])[2][0].startswith(
         "Users and permissions were not restored"

@@ -102,7 +102,6 @@ issues:
   member_not_in_peers: "A member is [missing from `--peers`](deployment.md#from-five-servers-to-three)"
   member_stalled: "A member's disk, storage engine, CPU or link [holds up its log](troubleshooting.md#a-member-is-slow-or-stalled), or the leader lacks a quorum"
   storage_damaged: "A server's [rows are damaged](storage-damage.md), or differ from those of other members"
-  older_members: "A member was downgraded to a version that lacks [a feature in use](atomic-queries.md#upgrades-and-cutovers)"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"
   peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"
   source_behind: "[Reverse replication](cutover.md#reverse-replication) is blocked, so a rollback would lose changes"

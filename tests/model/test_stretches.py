@@ -17,7 +17,7 @@ def promote(catalog, predecessor, successor, fork_index):
 
 
 def names(catalog, cluster_id, *indexes):
-    return list(map(StretchList(catalog, cluster_id, lambda: True).name_for, indexes))
+    return list(map(StretchList(catalog, cluster_id).name_for, indexes))
 
 
 def test_successors_keep_stretches_up_to_each_fork_until_their_own_log_is_trimmed():
@@ -41,9 +41,3 @@ def test_copy_accepts_no_position_of_its_original():
     assert names(catalog, "b", 5, 10) == ["", "b10"]
     elect(catalog, "b", 20)
     assert set(STRETCHES.all(catalog)) == {"b10", "b20"}
-
-
-def test_stretches_are_accepted_but_not_named_beside_older_members():
-    elect(catalog := Catalog(), "a", 1)
-    stretches = StretchList(catalog, "a", lambda: False)
-    assert (stretches.name_for(5), stretches.contains("a1", 5)) == ("", True)

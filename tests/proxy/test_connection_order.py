@@ -8,7 +8,6 @@ import random
 from collections import defaultdict, deque
 from types import SimpleNamespace
 
-import msgspec
 import orjson
 import pytest
 from rethinkdb import r
@@ -19,13 +18,11 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlQueryLogicError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADER_WAIT_S, Forwarder
-from rewinddb.proxy.forward_protocol import NOREPLY, START
 from rewinddb.proxy.query_analysis import Ordering, may_write, ordering_of
 from rewinddb.proxy.query_start import QueryEntryPoint
 from rewinddb.reql.context.responses import ATOM, DeferredResponse, QueryContext, Response
 
 MEMBERS = (1, 2, 3)
-OLDER = 3  # runs release 0.7.0, which does not refuse a write that was sent in an earlier term
 READER, RELAY = 8, 9  # a reader process of member 1, and that member's end of their channel
 T = r.table("t")
 
@@ -95,9 +92,6 @@ class Process:
         link.on_drained = call
         return link.is_up
 
-    def checks_chains(self, member):
-        return member != OLDER
-
 
 class Client(QueryEntryPoint):
     def __init__(self, world, process, name):
@@ -129,7 +123,6 @@ class World:
         self.pool = FiberPool(self.clock, self.clock.seconds)
         self.leader, self.term = 2, 1
         self.links, self.applied = defaultdict(Link), defaultdict(list)
-        self.applied_by = {}
         self.processes = {me: Process(self, me) for me in (*MEMBERS, READER)}
         self.processes[RELAY] = Process(self, RELAY, self.processes[1].forwarder)
         self.clients = [Client(self, process, name) for name, process in enumerate((1, 1, 2, READER))]
@@ -140,7 +133,6 @@ class World:
     def apply(self, body):
         row = orjson.loads(body)[1][1][1]
         self.applied[row["client"]].append(row["n"])
-        self.applied_by[row["client"], row["n"]] = self.leader
 
     def step(self, seconds=0.01):
         rng = self.rng
@@ -202,9 +194,7 @@ def test_writes_take_effect_once_and_in_order(seed, faults):
             if isinstance(write.outcome, ReqlOpFailedError):
                 assert n not in applied
             if write.context.noreply and n in applied:
-                is_abandoned = isinstance(write.outcome, ReqlOpIndeterminateError)
-                may_be_late = is_abandoned and world.applied_by[client.name, n] == OLDER
-                assert may_be_late or max(applied[: applied.index(n) + 1]) == n
+                assert max(applied[: applied.index(n) + 1]) == n
         assert not client.context.needs_fiber
 
 
@@ -236,16 +226,6 @@ def test_route_of_a_read_after_a_write_depends_on_its_terms_and_not_on_its_data(
     sent = world.clients[0].send(read, noreply=False, **options)
     world.heal()
     assert sent.outcome.items == [b"%d" % member]
-
-
-def test_leader_orders_the_writes_of_a_member_without_chains():
-    world = World()
-    world.happens = lambda fault: fault == "slow query"
-    for n in range(10):
-        start = (START, n + 1, "jane", "client", 0, NOREPLY, encode(T.insert({"client": 0, "n": n})))
-        world.processes[2].forwarder.on_message(OLDER, msgspec.msgpack.encode(start))
-    world.clock.pump([0.05] * 20)
-    assert world.applied[0] == list(range(10))
 
 
 def test_congested_link_fails_no_write_however_long_it_takes():

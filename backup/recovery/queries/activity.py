@@ -52,7 +52,6 @@ class ActivityReport(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         since: the oldest restorable time.
         until, log_index: the end of the counted log.
-        is_complete: always true; releases up to 0.7.0 counted a long log in several requests.
         written, deleted: rows per step.
         gaps: time ranges for which the log is missing.
     """
@@ -60,7 +59,6 @@ class ActivityReport(msgspec.Struct, frozen=True, kw_only=True):
     since: str | None
     until: str | None
     log_index: int
-    is_complete: bool
     written: list[int]
     deleted: list[int]
     drops: list[DropRow]
@@ -90,7 +88,6 @@ def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
         since=format_time(since_ms) if since_ms else None,
         until=format_time(counter.until_ms) if counter.until_ms else None,
         log_index=spans[-1].last_index,
-        is_complete=True,
         written=counter.steps[PUT_ROW],
         deleted=counter.steps[DELETE_ROW],
         drops=counter.drops,

@@ -40,7 +40,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
         erased_index, purged_index: the last erasure that it has applied to all its branches, and purged.
         phase, percent, log_start: see `LocalPurge`.
         error: why its last attempt at the erasure `failed_index` failed.
-        spare_bytes: the disk space that a purge may use. Earlier releases do not report it.
+        spare_bytes: the disk space that a purge may use.
         branch_bytes: the size of each branch, including the files that it shares.
     """
 

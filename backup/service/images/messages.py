@@ -35,7 +35,7 @@ class ImageDestination(msgspec.Struct, array_like=True, frozen=True):
 class ImageSpec(msgspec.Struct, array_like=True, frozen=True):
     """The requested backup. `selection` is as in `backups`; `from_index` is the lowest acceptable log index.
 
-    `max_incrementals` limits the chain. It is 0 for a full backup, and from earlier leaders, which read no other kind.
+    `max_incrementals` limits the chain. It is 0 for a full backup.
     """
 
     vaults: list[ImageDestination]

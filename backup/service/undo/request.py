@@ -23,7 +23,6 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.datum_types import TIME
 from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.features import UNDO_SELECTIONS, UNDO_VALUES
 from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
@@ -186,12 +185,6 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         return WriteSelection(tuple(self.only_fields), self.value_json.encode() if self.value_json else None)
 
     @property
-    def has_gated_selection(self) -> bool:
-        """Whether a member without UNDO_SELECTIONS would revert other writes if it resumed the job."""
-        has_shape = any(QueryId.parse(name).has_all_addresses for name in self.queries)
-        return bool(self.only_fields or self.ignore_fields or has_shape or self.narrows_queries or self.is_of_period)
-
-    @property
     def narrows_queries(self) -> bool:
         return bool(self.queries and (self.address is not None or self.since or self.until))
 
@@ -216,12 +209,6 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
             raise refuse(f"Undo `{change.key}` already exists.")  # another user's, hidden from this one
         row, now_ms = change.new or {}, queue.documents.now_ms()
         job, waits = checked(lambda: parse_undo(change.key, row, now_ms, change.env.query.client))
-        # An older member ignores fields that it does not know. If it became the leader during `--field price`, it would
-        # resume the job and revert every field.
-        if job.has_gated_selection:
-            change.env.data.require_feature(UNDO_SELECTIONS)
-        if job.value_json:
-            change.env.data.require_feature(UNDO_VALUES)
         if change.env.permissions is not None:
             job = restrict_to_user(job, UNDOS.all(change.catalog).values())
         return job, waits

@@ -101,7 +101,6 @@ export function GrantDialog({
     changed[permission] ?? (set[permission] === undefined ? '' : set[permission] ? 'yes' : 'no');
   const grant = async (): Promise<void> => {
     const describe = Object.fromEntries(
-      // Earlier versions, which may lead the cluster during an upgrade, do not know every permission.
       permissions
         .filter(permission => permission in changed)
         .map(permission => [permission, now(permission) === '' ? null : now(permission) === 'yes']),

@@ -21,7 +21,7 @@ function keyOf(line: string): unknown {
 }
 
 function describeKey(job: ErasureJob, at: number): string {
-  const versions = job.versions?.[at]; // a leader of an earlier version does not count them
+  const versions = job.versions[at];
   const absence = job.not_there.includes(at) ? 'no current row' : '';
   if (versions === undefined) return absence;
   if (versions) return [plural(versions, 'version'), absence].filter(Boolean).join(', ');
@@ -30,7 +30,7 @@ function describeKey(job: ErasureJob, at: number): string {
     : 'no versions: check the key and its type';
 }
 
-const foundNothing = ({ versions }: ErasureJob): boolean => versions?.length > 0 && !versions.some(Boolean);
+const foundNothing = ({ versions }: ErasureJob): boolean => versions.length > 0 && !versions.some(Boolean);
 
 function Outcome({ job, keys }: { job: ErasureJob; keys: unknown[] }) {
   const lost = job.lost_since && ` from ${formatTime(msOf(job.lost_since))} until now`;

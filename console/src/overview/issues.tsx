@@ -33,7 +33,7 @@ const LINKS: [RegExp, string, string][] = [
   [/^disk_/, 'View the disks', 'cluster'],
   [/^source_/, 'View replication', 'cluster'],
   [/^alerts_/, 'View the alerts', 'cluster'],
-  [/^(table_availability$|cluster_|member_|peer_|older_members$)/, 'View the cluster', 'cluster'],
+  [/^(table_availability$|cluster_|member_|peer_)/, 'View the cluster', 'cluster'],
   [/^(log_write_error$|certificate_|clock_)/, 'View the logs', 'logs'],
 ];
 

@@ -4,7 +4,6 @@ export interface ActivityReport {
   since: string | null;
   until: string | null;
   log_index: number;
-  is_complete: boolean;
   written: number[];
   deleted: number[];
   drops: DropRow[];

@@ -57,8 +57,7 @@ function mergeLarge(writes: LargeWriteRow[]): LargeWriteRow[] {
 /** Extends a span to `high`, for which the server reads only the newest log. Null if all has to be loaded again. */
 async function extend({ low, high: end, stepMs, activity: old }: Span, high: number): Promise<Span | null> {
   const kept = Math.floor((end - OVERLAP_MS - low) / stepMs);
-  if (!old?.is_complete || !old.since || kept <= 0 || high <= end || stepMs < MINUTE || high - low > 4 * STEPS * stepMs)
-    return null;
+  if (!old?.since || kept <= 0 || high <= end || stepMs < MINUTE || high - low > 4 * STEPS * stepMs) return null;
   // The first step of a report also counts the start of its first minute, so it is requested but not used.
   const from = low + (kept - 1) * stepMs;
   const key = [new Date(from).toISOString(), new Date(high).toISOString(), stepMs / 1000, { whole_days: false }];
@@ -140,10 +139,7 @@ async function poll(): Promise<void> {
   ); // the previous activity stays
   isLoading = false;
   if (isOutdated) return poll();
-  timer = setTimeout(
-    poll,
-    loaded.value?.activity?.is_complete === false ? 2000 : activityError.value ? RETRY_MS : MINUTE,
-  );
+  timer = setTimeout(poll, activityError.value ? RETRY_MS : MINUTE);
 }
 
 const ARCHIVE_DELAY_MS = 2500; // the time after which a write has normally been archived

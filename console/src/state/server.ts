@@ -39,9 +39,6 @@ export const issues = signal<IssueRow[]>([]);
 
 const all = (name: string) => system(name).coerceTo('array');
 
-/** Earlier versions, which may lead the cluster during an upgrade, report a part of a missing vault's inventory. */
-const withWholeInventory = (vault: Vault): Vault => (vault.inventory?.ranges ? vault : { ...vault, inventory: null });
-
 async function load(): Promise<void> {
   const drills = system('backup_tasks').filter({ task: 'drill', state: 'successful' }).orderBy(r.desc('finished'));
   const term = r.expr({
@@ -55,7 +52,7 @@ async function load(): Promise<void> {
     const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: IssueRow[] }>(term);
     batch(() => {
       canReadSystem.value = true;
-      serverStatus.value = { ...status, vaults: status.vaults.map(withWholeInventory) };
+      serverStatus.value = status;
       statusError.value = undefined;
       issues.value = found;
     });

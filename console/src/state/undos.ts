@@ -8,10 +8,10 @@ export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);
 
 type Done = Pick<UndoJob, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'> &
-  Partial<Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields'>>; // absent from the jobs of earlier versions
+  Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields'>;
 
 const isPartial = (undo: Done): boolean =>
-  [undo.tables, undo.keys, undo.only_fields, undo.ignore_fields].some(list => list?.length) ||
+  [undo.tables, undo.keys, undo.only_fields, undo.ignore_fields].some(list => list.length) ||
   (undo.queries.length > 0 && Boolean(undo.since ?? undo.until ?? undo.address));
 
 /** Successful undos that covered their queries completely, newest first. */

@@ -36,9 +36,9 @@ const SKIP_REASONS: Record<string, string> = {
   moved_item: 'whose array gained, lost or replaced items',
 };
 
-/** Accounts for what the undo leaves. An older leader reports only warnings and counters. */
+/** Accounts for what the undo leaves. */
 function omissionsOf(job: UndoJob): string[] {
-  const skips = (label: string, counts: Record<string, number> = {}): string[] =>
+  const skips = (label: string, counts: Record<string, number>): string[] =>
     Object.entries(counts).map(
       ([reason, rows]) => `${label}: ${plural(rows, 'row')} ${SKIP_REASONS[reason] ?? reason}.`,
     );

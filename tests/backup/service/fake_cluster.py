@@ -15,9 +15,10 @@ from typing import Any
 from rewinddb.conf.settings import Settings
 from rewinddb.consensus.core import RaftCore
 from rewinddb.consensus.messages import NO_MEMBER
+from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.server.alerts.startup import start_alerting
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.members import FEATURES, LocalMember, Member
+from rewinddb.server.cluster.members import LocalMember, Member
 from rewinddb.server.cluster.progress import Progress
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.data.disk_space import Disk, Space
@@ -166,7 +167,7 @@ class FakeCluster:
         self.sent: list[tuple[int, int, bytes]] = []
         self.tenths = 0
         self.documents = {
-            at: Member(at, "c1", f"server-{name}", name, f"{name}:29015", version="1.0", features=FEATURES)
+            at: Member(at, "c1", f"server-{name}", name, f"{name}:29015", version="1.0", features=MEMBER_FEATURES)
             for at, name in enumerate(names, 1)
         }
         self.worlds = {at: FakeMember(self, member, path, monkeypatch) for at, member in self.documents.items()}

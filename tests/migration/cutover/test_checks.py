@@ -8,7 +8,6 @@ from rewinddb.migration.cutover.checks import (
     backup_problems,
     blocking_message,
     format_names,
-    member_problems,
     permission_problems,
     replication_problems,
     source_problems,
@@ -21,7 +20,6 @@ from rewinddb.migration.replication.status import LastComparison, SourceStatus, 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.issue import Issue
-from rewinddb.server.cluster.members import FEATURES
 from rewinddb.server.jobs.documents import Timestamp
 from tests.user_documents import user_effect
 
@@ -124,13 +122,6 @@ def test_recent_backup_in_working_vault_is_required():
     assert are_fatal([], None, []) == [True]
     assert are_fatal([issue], 100.0, [VAULT]) == [True]
     assert are_fatal([], 90_000.0, [VAULT]) == [True]
-
-
-def test_every_member_must_respond_and_support_cutover():
-    assert list(member_problems("a", FEATURES, is_silent=False)) == []
-    for features, is_silent in (((), False), (FEATURES, True)):
-        [problem] = member_problems("server_b", features, is_silent)
-        assert problem.is_fatal and "server_b" in problem.message
 
 
 def test_only_nonfatal_problems_can_be_accepted():

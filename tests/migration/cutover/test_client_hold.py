@@ -8,7 +8,6 @@ from twisted.internet.task import Clock
 from rewinddb.migration.cutover.client_hold import MAX_HOLD_S, STALL_TIMEOUT_S, ClientHold
 from rewinddb.migration.replication.ownership import HOLDING, OWNED, UNBLOCKING, Ownership, change_ownership, ownership
 from rewinddb.model.catalog import Catalog
-from rewinddb.server.cluster.members import FEATURES
 
 
 class FakeSwitch:
@@ -41,7 +40,7 @@ class Member:
     def __init__(self, number, world):
         self.member_id = number
         self.leader_id = 1
-        self.members = {one: SimpleNamespace(name=f"s{one}", features=FEATURES) for one in (1, 2)}
+        self.members = {one: SimpleNamespace(name=f"s{one}") for one in (1, 2)}
         self.switch = FakeSwitch(writes=3 * number)
         self._world = world
         self.held = ClientHold(lambda: world.catalog, self.switch, self, world.clock.callLater, world.clock.seconds)

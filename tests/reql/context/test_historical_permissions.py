@@ -9,8 +9,6 @@ from rethinkdb import r
 
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
-from rewinddb.model.features import HISTORY_PERMISSION
-from rewinddb.model.features_in_use import features_in_use
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
 from rewinddb.reql.context.historical_permissions import (
     DROPPED_GRANTS,
@@ -395,4 +393,3 @@ def test_history_denial_spares_the_present_and_views(world: UserWorld, monkeypat
     monkeypatch.setattr(world, "data_at", lambda env, view: ViewData(world.machine.store.view()))
     assert world.ann_reads()
     assert world.ann_reads(view="v")
-    assert features_in_use(world.machine.catalog) == [HISTORY_PERMISSION]

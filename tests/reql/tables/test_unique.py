@@ -7,8 +7,6 @@ from rethinkdb import r
 
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
-from rewinddb.model.features import UNIQUE_INDEXES
-from rewinddb.model.features_in_use import features_in_use
 from rewinddb.server.data import unique
 from rewinddb.storage.long_keys import MAX_KEY_BYTES
 from tests.server.data.test_transactions import Server
@@ -108,12 +106,10 @@ def test_build_over_duplicates_names_them_and_leaves_nothing(world, run, table):
     result = run(T.config().update({"unique_indexes": ["u"]}))
     assert "5 in the rows 5 and 704" in result["first_error"]
     assert run(T.config()) == {**config, "indexes": ["u"]}
-    assert features_in_use(world.machine.catalog) == []
 
     run(T.between(700, r.maxval).delete())
     assert run(T.config().update({"unique_indexes": ["u"]}))["replaced"] == 1
     assert run(T.index_wait("u")[0]["unique"]) is True
-    assert features_in_use(world.machine.catalog) == [UNIQUE_INDEXES]
     run(T.config().update({"unique_indexes": []}))
     assert run(T.insert({"u": 5}))["inserted"] == 1
     assert "unique" not in run(T.index_status("u")[0])

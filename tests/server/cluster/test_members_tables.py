@@ -7,7 +7,6 @@ from rethinkdb import r
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.model.errors import ReqlPermissionError
-from rewinddb.model.features import GATED_FEATURES
 from rewinddb.server.cluster.invitations import MAX_INVITATIONS, invitations_table
 from rewinddb.server.cluster.join_protocol import decode_token, invitation_key
 from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_member_documents, role_of
@@ -234,13 +233,3 @@ def test_rename_needs_a_unique_name(world):
     assert "already exists" in world.run(MEMBERS.get(2).update({"started_as": "s3"}))["first_error"]
     assert "letters" in world.run(MEMBERS.get(2).update({"started_as": "a b"}))["first_error"]
     assert member(world, 2).name == "new"
-
-
-@pytest.mark.parametrize("config", [{"unique_indexes": ["n"]}, {"expiry": {"index": "n", "paused": True}}])
-def test_older_server_cannot_join_while_a_table_depends_on_a_feature(world, config):
-    invite(world)
-    world.make_table("t", [])
-    world.run(r.table("t").index_create("n"))
-    world.run(r.table("t").config().update(config))
-    assert "version does not support" in world.run(MEMBERS.insert(JOINING))["first_error"]
-    assert world.run(MEMBERS.insert({**JOINING, "features": list(GATED_FEATURES)}))["inserted"] == 1

@@ -12,8 +12,6 @@ from rewinddb.server.cluster.slow_leader import is_much_faster
         ({"slow_seconds": 2, "stall_ms": 400}, True),
         ({"slow_seconds": 6}, False),
         ({"slow_seconds": 1, "stall_ms": 9000}, False),
-        ({"stall_ms": 5, "sync_ms": 5}, True),  # a version that does not count its slow seconds
-        ({"sync_ms": 300}, False),
     ],
 )
 def test_successor_must_be_much_faster(other, is_faster):

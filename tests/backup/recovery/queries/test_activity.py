@@ -65,7 +65,7 @@ def test_each_entry_is_counted_once(past):
         put(past, number)
     first = past.ask()
     assert first["written"] == [57, 43, 0, 0]  # the first entries made the table
-    assert first["is_complete"] and first["since"] == "1970-01-01T00:00:02.000Z"
+    assert first["since"] == "1970-01-01T00:00:02.000Z"
     past.write((DELETE_ROW, 1, primary_key_bytes(3)))
     for number in range(30):
         put(past, number)
@@ -90,12 +90,12 @@ def test_per_second_counts(past):
     for number in range(100):
         put(past, number)
     reported = past.ask(from_ms=30_000, to_ms=90_000, step_ms=1000)
-    assert reported["written"] == [1] * 60 and reported["is_complete"]
+    assert reported["written"] == [1] * 60
     assert past.ask(from_ms=90_000, to_ms=120_000, step_ms=10_000)["written"] == [10, 3, 0]
     past.write((DELETE_ROW, 1, primary_key_bytes(3)))
     assert past.ask(from_ms=100_000, to_ms=106_000, step_ms=3000)["deleted"] == [0, 1]
     later = past.ask(from_ms=600_000, to_ms=606_000, step_ms=3000)
-    assert later["written"] == [0, 0] and later["is_complete"]
+    assert later["written"] == [0, 0]
 
 
 def test_drops_are_reported_with_table_names(past):
@@ -228,7 +228,7 @@ def test_each_step_counts_rows_in_its_time_range(small):
                 written[place] += number % 4
                 deleted[place] += number
         reported = activity_of(small, from_ms, to_ms, step_ms)
-        assert (reported["written"], reported["deleted"], reported["is_complete"]) == (written, deleted, True), (
+        assert (reported["written"], reported["deleted"]) == (written, deleted), (
             from_ms,
             step_ms,
         )

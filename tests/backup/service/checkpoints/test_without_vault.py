@@ -93,7 +93,6 @@ def test_diff(world, then):
 def test_activity(world, then):
     found = world.ask(SYSTEM.table("activity").get([format_time(world.now_ms - 4 * HOUR_MS), "latest"]))
     assert sum(found["written"]) == 21
-    assert found["is_complete"]
 
 
 def test_short_window_is_an_issue_for_a_day(world):

@@ -38,7 +38,7 @@ def test_keys_stay_out_of_the_document() -> None:
     assert keys == {"e": [primary_key_bytes("erika")] * 2}
 
 
-def test_erasure_is_refused_with_older_members() -> None:
+def test_erasure_is_refused_while_the_gate_is_closed() -> None:
     def refuse(feature: str) -> None:
         raise ReqlOpFailedError(feature)
 

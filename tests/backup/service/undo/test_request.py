@@ -97,20 +97,3 @@ def test_user_is_restricted_to_own_writes():
         assert restrict_to_user(replace(by_address, user=user), undos) == replace(by_address, user="ann")
     with pytest.raises(ReqlOpFailedError, match="Only `admin`"):
         restrict_to_user(replace(by_address, user="bob"), undos)
-
-
-@pytest.mark.parametrize(
-    "selection",
-    [
-        {"query": "5..9:all"},
-        {"since": "-1s"},
-        {"until": "-1s"},
-        {"address": "::1"},
-        {"only_fields": "a"},
-        {"ignore_fields": "a"},
-    ],
-)
-def test_selections_that_an_older_member_would_ignore_are_gated(selection):
-    assert parse({"query": "5..9", **selection}).has_gated_selection
-    assert not parse({"query": "5..9:t4"}).has_gated_selection
-    assert not parse({"address": "::1", "since": "-1s"}).has_gated_selection
