@@ -23,6 +23,7 @@ from twisted.internet.task import LoopingCall, deferLater
 
 from rewinddb.app.daemon import Daemon, init_process
 from rewinddb.app.inherited import Inherited
+from rewinddb.app.upgrades.runner import migrate
 from rewinddb.app.worker import INTERACTIVE_NICENESS
 from rewinddb.branches import process
 from rewinddb.branches.disk import disk_for_branch
@@ -54,6 +55,7 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         _init_branch_process(log_file)
         init_process(settings)
         directory = DataDirectory(Path(settings.server.data_dir))
+        migrate(directory)
         loop = install_reactor()
         parent = ParentChannel(channel, launch.space_left)
         inherited = Inherited(

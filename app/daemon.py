@@ -25,6 +25,7 @@ from rewinddb.app.initial_data import check_initial_password
 from rewinddb.app.launch import FOREGROUND, Launch
 from rewinddb.app.standby.role import finish_promotion, is_standby
 from rewinddb.app.storage_files import free_disk_space
+from rewinddb.app.upgrades.runner import migrate
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
@@ -120,6 +121,7 @@ def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -
     if not (path / "identity.json").exists():
         check_ports_free(settings)  # first, so that a failed start leaves no directory behind
     directory = DataDirectory(path, own_files)
+    migrate(directory)
     if not directory.has_cluster and not settings.server.name:  # `create` may have stored a name
         settings = replace(settings, server=replace(settings.server, name=directory.identity.name))
     if directory.is_new:

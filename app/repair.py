@@ -20,6 +20,7 @@ from pathlib import Path
 from rewinddb.app.repair_advice import RepairAdvice
 from rewinddb.app.salvage import UnreadableTables, can_start, create_replacement, salvage
 from rewinddb.app.storage_startup import restart_log, salvage_log
+from rewinddb.app.upgrades.runner import migrate
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
@@ -80,6 +81,7 @@ def repair(
         raise BadSetting(f"{data_dir} is not a data directory: it has no identity.json.")
     try:
         with closing(DataDirectory(data_dir)) as directory:
+            migrate(directory)
             if not any(directory.log.iterdir()):
                 raise ToolFailed(
                     f"{directory.log} is empty, and a repair needs the server's log.",
@@ -345,7 +347,7 @@ class _Repair:
     def _own_vaults(self) -> list[VaultAccess]:
         if self._record.vaults:
             return list(map(stored_access, self._record.vaults))
-        with suppress(StorageDamaged), CheckpointReader(self._directory.rows) as rows:  # of an earlier release
+        with suppress(StorageDamaged), CheckpointReader(self._directory.rows) as rows:  # damage.json may be lost
             return [one.access for one in VAULTS.all(rows.catalog).values()]
         return []
 

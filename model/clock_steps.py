@@ -16,7 +16,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DeleteSystem, PutSystem
 
 CLOCK_STEPS: Final = "clock_steps"
-"""The system collection of clock steps. Older versions preserve it and use timestamps as recorded."""
+"""The system collection of clock steps."""
 MAX_STEPS: Final = 200
 TOLERANCE_MS: Final = 5000  # steps whose sum is within this tolerance cancel out
 

@@ -1,6 +1,6 @@
 """Write provenance in the log: records which user, address and query produced each effect, and defines query IDs.
 
-A row effect may have one extra item beyond those in `model/effect`: its origin mark, which older readers ignore. A mark
+A row effect may have one extra item beyond those in `model/effect`: its origin mark. A mark
 also applies to the following effects, up to the next mark. Effects before the first mark have an unknown origin.
 
     0                                          an unknown query
@@ -10,7 +10,7 @@ also applies to the following effects, up to the next mark. Effects before the f
         new         how many of the query's rows in this entry did not exist before
         entry       the log index of the query's first write, if that was in an earlier entry
         place       the position of that first write within its entry
-        atomic      1 if these effects are all rows of an atomic query; older readers ignore it
+        atomic      1 if these effects are all rows of an atomic query
 
 A number refers to its latest definition. A negative one is defined in the entry that uses it, so a history can begin at
 any entry. Earlier releases wrote positive numbers, and defined them once in each window of the log (4096 entries or 8
@@ -350,3 +350,13 @@ class OriginReader:
             UnknownOrigin(client, text, is_marked=True) if client is None or text is None else Origin(*client, text)
         )
         return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]))
+
+
+def first_entry_for_origins(log_index: int) -> int:
+    """Where a reader has to start, so that it knows the origins from `log_index` on in the log of any release."""
+    return max(log_index - WINDOW_ENTRIES, 0)
+
+
+def first_entry_with_origins(start_index: int) -> int:
+    """The inverse: after which entry a reader that starts at `start_index` knows all origins."""
+    return start_index + WINDOW_ENTRIES

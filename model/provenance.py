@@ -1,7 +1,7 @@
 """Records the provenance of each table: its former names, the table that it replaced, and where its rows came from.
 
 Invariant: a fact is recorded in the log entry that makes it true. Records outlive their tables, the recovery window and
-the rows of jobs. Earlier releases keep them, as they keep any system document, but add none.
+the rows of jobs.
 
 Tables are identified by ID. A restore that copies a table allocates a new one, while it may reuse a UUID. A revived
 table (`model/kept_tables`) keeps both.

@@ -170,8 +170,8 @@ class Handover(Document, frozen=True, kw_only=True):
     """The system document that records what a cluster has taken over from its predecessor, and how long ago.
 
     A promotion may be a rehearsal, so the predecessor's backups are kept until the handover is *settled*, for example
-    by SETTLED_AFTER_S of operation. These fields are not in `Succession`, because a standby of an earlier version would
-    pass them on to its successor unchanged.
+    by SETTLED_AFTER_S of operation. These fields are not in `Succession`, which a standby passes on to its
+    successor.
 
     Attributes:
         claim, number: the newest claim that the cluster itself has written.

@@ -12,7 +12,7 @@
     n table_id                   row count, 8 bytes
     o index_id                   present when the index's list of omitted rows is complete
     r table_id  pk               row: the JSON text
-    x index_id                   from an earlier build: an index whose entries had the tag before the primary key
+    x index_id                   unused; the first builds may have left such keys
     y index_id                   present when the secondary index is complete on this replica
 
 The rows of a table and the entries of a secondary index each form one contiguous range, so a drop is a single range

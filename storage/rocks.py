@@ -57,10 +57,10 @@ from rewinddb.model.errors import (
 from rewinddb.storage.compaction_governor import CompactionGovernor
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.disk_latency import DiskLatency
-from rewinddb.storage.engine import StoredFile, WriteSet, scan
+from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
-from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW, UNUSED_PREFIX
+from rewinddb.storage.layout import UNUSED_PREFIX
 from rewinddb.storage.manifest import CURRENT, is_complete
 from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_errors import TooManySkips, convert_error, damage_error
@@ -78,13 +78,7 @@ log = logging.getLogger("rewinddb.storage")
 
 FORMAT_VERSION: Final = 1
 APPLIED_KEY: Final = b"m applied"
-APPLIED_BYTES: Final = 10
-"""All releases read any length, and each reveals itself by the one that it writes.
-
-Those that do not list the rows that indexes omit write 8 bytes. Version 0.4.0 writes 9, and recomputes its lists
-after any other length.
-"""
-UNLISTING_APPLIED_BYTES: Final = 8
+APPLIED_BYTES: Final = 10  # any length is read; `app/upgrades` recognizes old releases by a shorter one
 FORMAT_KEY: Final = b"m format"
 STEPPED_ROWS: Final = 64  # shorter ranges use an iterator directly, since its status reports errors
 MULTI_GET_KEYS: Final = 32  # more in one call would hold the GIL too long where rows are not cached
@@ -143,15 +137,6 @@ class RocksReader:
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, cache: Cache | None = None) -> None:
         self._tombstones = TombstoneRanges()
         self._adopt(_open(directory, settings, AccessType.read_only(), cache), directory)
-        if stale := self._stale_markers():
-            get = self._get
-            self._get = lambda key: None if key in stale else get(key)
-
-    def _stale_markers(self) -> set[bytes]:
-        """The `omitted_key`s, if the last write was by a release that does not maintain what they vouch for."""
-        if len(self.get(APPLIED_KEY) or b"") in range(UNLISTING_APPLIED_BYTES + 1, APPLIED_BYTES + 1):
-            return set()
-        return {key for key, _ in scan(self, OMITTED_LOW, OMITTED_HIGH)}
 
     def _adopt(self, db: Rdict, directory: Path) -> None:
         self._db: Any = db  # the type stub does not cover raw mode (bytes keys and values)
@@ -345,13 +330,10 @@ class RocksEngine(RocksReader):
         self._adopt(db, directory)
         self.governor = CompactionGovernor(db, settings, self.files)
         self.governor.fit_compactions()
-        first = WriteSet()
-        first.rows = dict.fromkeys(self._stale_markers())
-        if is_new := self.get(FORMAT_KEY) is None:
+        if self.get(FORMAT_KEY) is None:
+            first = WriteSet()
             first.put(FORMAT_KEY, bytes([FORMAT_VERSION]))
-        if first.rows:
             self.write(first, self.applied_index)
-        if is_new:
             self._bound.check(db, FORMAT_KEY)
 
     def _cached_block_bytes(self) -> int | None:

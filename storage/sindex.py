@@ -13,8 +13,8 @@ Invariant: until an index is ready, it has entries for exactly the rows with key
 this immediately, and the builder advances the cursor, for several indexes together if their cursors are equal. Both run
 on the same thread. Builds are not logged, so an unfinished one starts over after a restart.
 
-A row without a key has an entry under an OMITTED key (`model/index_function`), for the planner. Earlier releases
-write other such entries or none, so they count only while the index `has_omitted_rows`; see `OmittedRows`.
+A row without a key has an entry under an OMITTED key (`model/index_function`), for the planner. A restored index
+may lack them, so they count only while the index `has_omitted_rows`; see `OmittedRows`.
 
 Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *deferred* meanwhile.
 """
@@ -54,7 +54,7 @@ UNLIMITED_KEYS, SHORT_KEYS, LONG_KEYS = b"\1", b"\2", b"\3"
 LISTED: Final = b"\2"
 """The value of an `omitted_key`. Version 0.4.0 wrote another, and listed the rows of a compound index without keys."""
 PRESENT: Final = b"\1"
-"""The value of an omitted row's entry. With different values, earlier releases would report a duplicate key."""
+"""The value of an omitted row's entry."""
 ENTRY_OVERHEAD_BYTES: Final = 120  # of an entry in a dict
 CATCH_UP_ROWS: Final = 20_000  # an index built up to at most this many rows waits for newer ones to catch up
 
@@ -165,7 +165,7 @@ class Sindex:
 
 
 class OmittedRows(Sindex):
-    """A build of only the omitted rows of a ready index, which an earlier release has built or written to.
+    """A build of only the omitted rows of a ready index, as after a restore or an upgrade.
 
     The index stays usable, and row changes maintain its entries on both sides of the cursor.
     """

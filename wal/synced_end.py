@@ -5,7 +5,7 @@ log alone cannot reveal this, because nothing follows its end.
 
 Invariant: the recorded position never exceeds what is on disk. The file is written after each log sync but is not
 itself synced. It is exact after a process exit, and after a power loss it lags by the kernel's writeback delay (half a
-minute on Linux). A log without the file, as written by earlier versions, is read without this check.
+minute on Linux). A log without the file is read without this check.
 
 A copy of a running server's directory may contain a `synced` file that is newer than the log. The file stores its own
 inode number to detect this: a copy is ignored unless the segment was modified after it.

@@ -188,8 +188,6 @@ class Promoter:
 
     def complete(self, promotion: Promotion, is_resumed: bool = False) -> None:
         """Carries out an accepted promotion. If another cluster overtakes it, its record is deleted."""
-        if not promotion.successor:  # an earlier version accepted it, and so it claims nothing
-            self.files.promotion.write(promotion := replace(promotion, successor=str(uuid4()), without_vault=True))
         self.report(f"Replaying the log up to entry {promotion.log_index}.")
         try:
             with self.watch.pinned(promotion.cluster_id):

@@ -5,6 +5,7 @@ here belongs to the directory's owner once the directory is closed.
 
     lock            locked with flock; contains the process ID
     identity.json   format, server and cluster IDs, creation time, secrets; readable only by the owner
+    migrations      how many migrations the directory has had (app/upgrades)
     converted.json  only after a conversion: the state of RethinkDB's files (migration/directories)
     log_file        the server log of a daemon that has no other destination
     log/            the write-ahead log (wal); may be a link to another disk
@@ -124,8 +125,6 @@ class DataDirectory:
             for name in ("log", self._rows_name):
                 (self.path / name).mkdir(exist_ok=True, mode=0o700)
         self.identity = self._read_identity()
-        if not self.identity.cluster_secret:
-            self._update_identity(cluster_secret=os.urandom(SECRET_BYTES).hex())
 
     @contextmanager
     def _reporting_os_errors(self) -> Iterator[None]:
@@ -256,7 +255,7 @@ class DataDirectory:
 
     @property
     def requested_name(self) -> str:
-        """The last name that the server was started with. Kept in a separate file, which older versions ignore."""
+        """The last name that the server was started with."""
         return self._read_file(_REQUESTED_NAME)
 
     def store_peer_state(self, text: str) -> None:
@@ -265,7 +264,7 @@ class DataDirectory:
 
     @property
     def peer_state(self) -> str:
-        """What `store_peer_state` stored last. Kept in a separate file, like `requested_name`."""
+        """What `store_peer_state` stored last."""
         return self._read_file(_PEERS)
 
     def store_alert_state(self, text: str) -> None:

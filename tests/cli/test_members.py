@@ -20,8 +20,10 @@ def member(member_id, **fields):
 
 
 def test_status_warns_unless_a_vault_is_known_to_be_off_the_disk():
-    near, old, far = {"name": "a", "storage": "data_disk"}, {"name": "b"}, {"name": "c", "storage": "remote"}
-    assert [len(list(vault_warnings(vaults))) for vaults in ([], [near], [old], [near, far])] == [1, 1, 1, 0]
+    near, unknown, far = (
+        {"name": "a", "storage": one, "storage_warning": None} for one in ("data_disk", None, "remote")
+    )
+    assert [len(list(vault_warnings(vaults))) for vaults in ([], [near], [unknown], [near, far])] == [1, 1, 1, 0]
 
 
 def test_healthy_cluster_has_no_problems():

@@ -9,7 +9,7 @@ VERSION = {"time": "2026-03-01T12:00:00.000Z", "change": "changed", "table": "d.
 
 
 def listing(*versions, width=None):
-    versions = [{**VERSION, "gap": False, "log_index": 7, **one} for one in versions]
+    versions = [{**VERSION, "table_id": "t", "gap": False, "log_index": 7, **one} for one in versions]
     result = {"table": "d.t", "known_since_log_index": 0, "known_since": None, "versions": versions}
     return format_history(result, None, width)
 

@@ -162,7 +162,7 @@ def test_only_listener_checks_for_duplicate_connection() -> None:
     ends = Ends()
     ends.dialer = LinkHandshake(ONE, b"d" * 32, dialed_member=2, is_connected=lambda hello: True)
     ends.talk()
-    assert (ends.refusals, ends.dialer.peer) == ([], link_protocol.Peer(2, "server-2", 2))
+    assert (ends.refusals, ends.dialer.peer) == ([], link_protocol.Peer(2, "server-2", 3))
 
 
 def test_other_cluster_is_refused() -> None:

@@ -11,7 +11,7 @@ from rethinkdb.errors import ReqlDriverError, ReqlOpFailedError, ReqlPermissionE
 from rewinddb.dump import source as module
 from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSession
 from rewinddb.dump.source import TablePrefetcher, check_tables_not_replaced, open_source, read_accounts, table_rows
-from rewinddb.model.errors import STREAM_LOST, ToolFailed
+from rewinddb.model.errors import NO_LEADER, STREAM_LOST, ToolFailed
 from rewinddb.model.selection import Selection, TableName
 from tests.dump.fake_server import LINES, FakeServer, fail_query, populated_server
 from tests.whole_server import in_thread, whole_server
@@ -123,8 +123,8 @@ def test_parallel_reads_are_limited(monkeypatch, clients, count):
 @pytest.mark.parametrize(
     ("error", "outdated", "has_hint"),
     [
-        (ReqlOpFailedError("No server leads."), False, True),
-        (ReqlOpFailedError("No server leads."), True, False),
+        (ReqlOpFailedError(NO_LEADER), False, True),
+        (ReqlOpFailedError(NO_LEADER), True, False),
         (ReqlOpFailedError("Not now."), False, False),
         (ReqlOpFailedError("The user does not exist."), False, False),
     ],

@@ -15,7 +15,7 @@ from rethinkdb.ast import ReQLEncoder
 from twisted.internet.task import Clock
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError, ReqlQueryLogicError
+from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import LEADER_WAIT_S, Forwarder
 from rewinddb.proxy.query_analysis import Ordering, may_write, ordering_of

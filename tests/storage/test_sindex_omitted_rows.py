@@ -1,4 +1,4 @@
-"""An index lists the rows that it omits, and distrusts the list once an earlier release has written."""
+"""An index lists the rows that it omits, and builds a list that is not marked as complete."""
 
 import random
 from contextlib import closing
@@ -56,7 +56,7 @@ def test_omitted_rows_are_outside_the_keys_of_the_index():
 
 
 @pytest.mark.slow
-def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_path, monkeypatch):
+def test_omitted_rows_are_listed_again_without_their_marker(tmp_path):
     rng, model = random.Random(1), {}
     with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
         world = SmallWorld(machine)
@@ -68,13 +68,13 @@ def test_omitted_rows_are_listed_again_after_an_earlier_release_has_written(tmp_
     def earlier_function(table, index):
         return index_function(table, index)._replace(keys_or_omitted=None)
 
-    with closing(Machine(rocks.RocksEngine(tmp_path), earlier_function)) as machine, monkeypatch.context() as patch:
+    with closing(Machine(rocks.RocksEngine(tmp_path), earlier_function)) as machine:
         assert not machine.builds.lacks_omitted_rows
-        patch.setattr(rocks, "APPLIED_BYTES", 8)
         write(SmallWorld(machine), rng, model, 100)
+        changes = WriteSet()
+        changes.rows = {omitted_key(INDEX_ID): None}
+        machine.engine.write(changes, machine.applied_index)
 
-    with closing(rocks.RocksReader(tmp_path)) as reader:
-        assert reader.get(omitted_key(INDEX_ID)) is None
     with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
         world, earlier_view = SmallWorld(machine), machine.store.view()
         assert machine.store.index_ready(INDEX_ID) and machine.builds.lacks_omitted_rows
@@ -111,14 +111,13 @@ def test_compound_index_sorts_its_omitted_rows_by_their_components():
     assert not list(scan(world.machine.engine, prefix, prefix_end(prefix)))
 
 
-def test_only_compound_indexes_of_version_0_4_are_listed_again(tmp_path, monkeypatch):
-    with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine, monkeypatch.context() as patch:
+def test_only_compound_indexes_of_version_0_4_are_listed_again(tmp_path):
+    with closing(Machine(rocks.RocksEngine(tmp_path), index_function)) as machine:
         world, prefix, changes = SmallWorld(machine), sindex_prefix(INDEX_ID), WriteSet()
         world.make_table("t", [{"id": 0, "a": 1}, {"id": 1, "a": 2}])
         world.run(T.index_create("pair", [r.row["a"], r.row["b"]]))
         world.run(T.index_create("b"))
         world.run(T.index_wait())
-        patch.setattr(rocks, "APPLIED_BYTES", 9)
         changes.delete_range(prefix, prefix_end(prefix))
         changes.rows = {prefix + OMITTED_MISSING + primary_key_bytes(key): PRESENT for key in (0, 1)}
         changes.rows |= {omitted_key(INDEX_ID): PRESENT, omitted_key(INDEX_ID + 1): PRESENT}

@@ -64,7 +64,7 @@ from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WINDOW_ENTRIES, Origin
+from rewinddb.model.origin import Origin, first_entry_with_origins
 from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
@@ -384,7 +384,7 @@ def _needs_no_older_history(found: _FoundVersions, spans: Sequence[HistorySpan],
     complete = [span.base.log_index for span in spans if span.base.knows_tables]
     if len(found.versions) <= limit or not complete or found.versions[0].log_index <= complete[0]:
         return False
-    defined = spans[0].base.log_index + WINDOW_ENTRIES
+    defined = first_entry_with_origins(spans[0].base.log_index)
     return all(one.log_index > defined or isinstance(one.origin, Origin) for one in found.versions[1:])
 
 

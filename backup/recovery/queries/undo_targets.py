@@ -44,7 +44,6 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import (
     EXPIRY_USER,
     UNMARKED,
-    WINDOW_ENTRIES,
     Attribution,
     Origin,
     OriginReader,
@@ -53,6 +52,7 @@ from rewinddb.model.origin import (
     UnknownOrigin,
     attribute,
     displayed,
+    first_entry_for_origins,
 )
 from rewinddb.model.selection import TableName
 from rewinddb.server.jobs.messages import Event
@@ -268,7 +268,7 @@ class UndoTargets:
 
     def read(self, spans: Sequence[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
-        origins, first = OriginReader(), max(self._filter.first_index - WINDOW_ENTRIES, 0)
+        origins, first = OriginReader(), first_entry_for_origins(self._filter.first_index)
         begin = max(first, spans[0].base.log_index)
         for span in spans:
             self._available = span.log.ranges

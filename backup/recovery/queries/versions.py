@@ -32,7 +32,15 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect, row_changes
 from rewinddb.model.effect_types import KeepTable, ReviveTable, RowEffect, SingleRowEffect
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import UNMARKED, WINDOW_ENTRIES, Origin, OriginReader, QueryEffects, UnknownOrigin, displayed
+from rewinddb.model.origin import (
+    UNMARKED,
+    Origin,
+    OriginReader,
+    QueryEffects,
+    UnknownOrigin,
+    displayed,
+    first_entry_with_origins,
+)
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 
@@ -227,7 +235,8 @@ def _unknown_table(spans: Sequence[HistorySpan], name: TableName) -> NotFoundAtT
 def _start_of_newest(surveys: Sequence[_Survey], writes: int) -> int:
     """Returns an entry of the last span after which the key has `writes` writes and is in one table only, or 0."""
     survey = surveys[-1]
-    after = survey.span.base.log_index + (WINDOW_ENTRIES if len(surveys) > 1 else 0)  # for their origins
+    start = survey.span.base.log_index
+    after = first_entry_with_origins(start) if len(surveys) > 1 else start
     after = max(after, survey.revived_index)  # the version that returns there was written earlier
     for log_index, count in sorted(survey.writes, reverse=True):
         writes -= count

@@ -40,7 +40,6 @@ from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import (
     UNMARKED,
-    WINDOW_ENTRIES,
     Attribution,
     Origin,
     OriginReader,
@@ -49,6 +48,7 @@ from rewinddb.model.origin import (
     UnknownOrigin,
     attribute,
     displayed,
+    first_entry_for_origins,
 )
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
@@ -202,11 +202,12 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
     spans = history.spans(start)
     if first := spans[0].base.log_index:
         spans = history.spans_with_origins(first)
-    found = WriteSearch(writes_filter, history.corrections, first - WINDOW_ENTRIES)
+    read_from = first_entry_for_origins(first)
+    found = WriteSearch(writes_filter, history.corrections, read_from)
     found.read(spans, pipe.step)
     if renamed := found.renamed_tables():  # renamed, then dropped, so the server does not know them
         writes_filter = replace(writes_filter, table_uuids=writes_filter.table_uuids | renamed)
-        found = WriteSearch(writes_filter, history.corrections, first - WINDOW_ENTRIES)
+        found = WriteSearch(writes_filter, history.corrections, read_from)
         found.read(spans, pipe.step)
     for name in () if spans[0].base.knows_tables else found.unknown_tables():
         if str(name) not in request.kept:
@@ -214,7 +215,7 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         complete_ms = [span.base.time_ms for span in spans if span.base.knows_tables]
         found.mark_incomplete_before(min(complete_ms, default=writes_filter.to_ms))
     if shapes := found.notable_shapes():
-        notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, first - WINDOW_ENTRIES)
+        notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, read_from)
         notable.read(spans, pipe.step)
         found.adopt(notable)
     return found.report()

@@ -42,7 +42,7 @@ from rewinddb.backup.vaults.planning.vault_time import corrected_times
 from rewinddb.model.clock_steps import SkewedRange, skewed_ranges
 from rewinddb.model.erasure import Erasure, ErasureList
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.origin import WINDOW_ENTRIES
+from rewinddb.model.origin import first_entry_for_origins
 
 
 @dataclass(frozen=True)
@@ -133,7 +133,7 @@ class History:
 
     def spans_with_origins(self, log_index: int) -> list[HistorySpan]:
         """Returns spans that start early enough to define the origins of all queries from `log_index` on."""
-        return self.spans(StopPoint(index=max(log_index - WINDOW_ENTRIES, 0)))
+        return self.spans(StopPoint(index=first_entry_for_origins(log_index)))
 
     def base_at(self, since: StopPoint) -> BaseState | None:
         """Returns the last base state with all tables at or before a point, by the corrected times."""

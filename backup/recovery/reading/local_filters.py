@@ -37,7 +37,6 @@ RUN_BYTES: Final = 1 << 20  # of log per filter
 ENTRY_COST_BYTES: Final = 1024  # counted for each entry too, because many small ones take longer to read
 READ_BYTES: Final = 64 << 10
 MAX_FRAME_BYTES: Final = 256 << 20
-MAX_EARLIER_TEXTS: Final = 1000
 SUMMARY: Final = ".summary"
 
 _FRAME: Final = struct.Struct("<II")
@@ -85,7 +84,7 @@ class LocalFilters:
     def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
         """See `Log.summaries`."""
         for name in self._names(first, last):
-            yield list(takewhile(lambda one: one.summary, (stored.filter for stored in self._load(name).filters)))
+            yield list(takewhile(lambda one: one.queries, (stored.filter for stored in self._load(name).filters)))
 
     def _names(self, first: int, last: int) -> list[int]:
         return self._firsts[max(bisect_right(self._firsts, first) - 1, 0) : bisect_right(self._firsts, last)]
@@ -164,11 +163,7 @@ class LocalFilters:
                 end = following - 1
                 continue
             filters, size = self._load(name) if name <= end + 1 else ([], 0)
-            if (
-                not filters
-                or filters[-1].filter.last_index <= end
-                or not _has_summaries(filters, is_complete=following is not None)
-            ):
+            if not filters or filters[-1].filter.last_index <= end or not all(one.filter.queries for one in filters):
                 for suffix in (SUMMARY, ""):
                     self._path(name, suffix).unlink(missing_ok=True)
                 continue
@@ -232,14 +227,6 @@ class LocalFilters:
 
     def _path(self, name: int, suffix: str = "") -> Path:
         return self._folder / f"{name:016x}{suffix}"
-
-
-def _has_summaries(filters: list[StoredFilter], *, is_complete: bool) -> bool:
-    """Those of release 0.8.0 serve in a complete file, unless their dictionary of texts may have been full."""
-    if all(one.filter.queries for one in filters):
-        return True
-    earlier = [one.filter.earlier_queries for one in filters if one.filter.earlier_queries]
-    return is_complete and len(earlier) == len(filters) and sum(len(one.texts) for one in earlier) <= MAX_EARLIER_TEXTS
 
 
 def _frame(stored: StoredFilter) -> bytes:

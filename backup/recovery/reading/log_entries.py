@@ -80,7 +80,7 @@ class VaultLog(Log):
         pool = ThreadPoolExecutor(MAX_REQUESTS, thread_name_prefix="vault")
         try:
             with suppress(VaultUnavailable):  # reading the segments reports it
-                yield from ([one] for one in map_ahead(pool, fetch, segments, MAX_REQUESTS) if one and one.summary)
+                yield from ([one] for one in map_ahead(pool, fetch, segments, MAX_REQUESTS) if one and one.queries)
         finally:
             pool.shutdown(wait=False, cancel_futures=True)
 

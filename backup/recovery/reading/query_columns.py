@@ -278,10 +278,9 @@ def _fields(summaries: Sequence[QuerySummary]) -> list[Column]:
     decompress, parts = zstandard.ZstdDecompressor().decompress, []
     try:
         for summary in summaries:
-            lacking = bytes(4 * summary.count if summary.packed_texts is None else 0)  # the field `text`
-            if zstandard.frame_content_size(summary.records) + len(lacking) != summary.count * RECORD.size:
+            if zstandard.frame_content_size(summary.records) != summary.count * RECORD.size:
                 raise ValueError("wrong number of records")
-            parts.append(np.frombuffer(decompress(summary.records) + lacking, np.uint8).reshape(-1, 4, summary.count))
+            parts.append(np.frombuffer(decompress(summary.records), np.uint8).reshape(-1, 4, summary.count))
     except zstandard.ZstdError as error:
         raise ValueError(error) from error
     return [np.stack(list(field), axis=1).view("<i4").ravel() for field in np.concatenate(parts, axis=2)]
@@ -309,8 +308,6 @@ def _join_dictionaries(
     for file, of_file in groupby(runs, lambda run: run[2]):
         at = slice(at.stop, at.stop + sum(summary.count for _, summary, _ in of_file))
         defined = [one for summary in file for one in summary.patterns]
-        if file[0].packed_texts is None:
-            text[at] = np.take([*[0] * FIRST_PATTERN, *(one[0] for one in defined)], pattern[at])
         own_clients = [one for summary in file for one in summary.clients]
         if users is None or any(user in users for user, _ in own_clients):
             own_texts = chain(*(summary.defined_texts() for summary in file))

@@ -88,7 +88,7 @@ class SummaryReader:
         batch: list[_Run] = []
         size = 0
         for filters in self.log.summaries(first, last):
-            file = [one.summary for one in filters if one.summary]
+            file = [one.queries for one in filters if one.queries]
             for one, summary in zip(filters, file, strict=True):
                 if batch and (size >= BATCH_RECORDS or one.first_index != batch[-1].filter.last_index + 1):
                     yield batch

@@ -54,7 +54,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
             last entry and the last one that has a timestamp.
         origins: encoded entries like those of `outline`, which also have a write to NO_TABLE for each origin mark that
             defines a client or a text.
-        earlier_queries: the summary that release 0.8.0 writes and reads. It would misread one of today's.
+        unused: the place of release 0.8.0's query summary, which is not read.
         queries: see `query_summaries`.
     """
 
@@ -69,12 +69,8 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
     hashes: memoryview
     outline: list[LogEntry]
     origins: memoryview
-    earlier_queries: QuerySummary | None = None
+    unused: object = None
     queries: QuerySummary | None = None
-
-    @property
-    def summary(self) -> QuerySummary | None:
-        return self.queries or self.earlier_queries
 
     def has_any(self, hashes: Collection[int]) -> bool:
         """Whether one of these hashes is among those of the written keys."""

@@ -23,7 +23,7 @@ from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
 FORMAT: Final = 1
-INCREMENTAL_FORMAT: Final = 2  # of incremental backups' manifests, which earlier builds therefore refuse
+INCREMENTAL_FORMAT: Final = 2  # of incremental backups' manifests
 FULL: Final = "full"
 INCREMENTAL: Final = "incremental"
 DELETED: Final = b""  # stands for the row of a deleted key in the blocks of an incremental table
@@ -58,7 +58,7 @@ class ImageBlock:
 
 @dataclass(frozen=True, slots=True)
 class IndexImage:
-    """The entries of a secondary index (`images/index_entries`). Earlier builds ignore them."""
+    """The entries of a secondary index (`images/index_entries`)."""
 
     index_id: int
     encoding: int

@@ -21,8 +21,7 @@ from rewinddb.model.undecodable import UNDECODABLE
 
 RECORD: Final = struct.Struct("<7i")
 """The steps of the log index and of the time, the client and the pattern. For a query that has written before, the
-number of entries since its first one, both included, and its position there. Then the text, which release 0.8.0 has in
-the pattern instead."""
+number of entries since its first one, both included, and its position there. Then the text."""
 
 UNSUMMARIZED, NO_ROWS_PATTERN, FIRST_PATTERN = range(3)  # the first two stand for a whole entry
 MAX_PATTERN_ITEMS: Final = 26  # eight changes between tables, or between puts and deletes
@@ -46,22 +45,22 @@ class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
         records: compressed: the first bytes of all records, then their second bytes, and so on.
         clients: (user, address).
         patterns: 0, the number of new rows, and (kind, table ID, count) of consecutive effects.
-        packed_texts: a compressed list, since an ORM produces thousands of texts, and most readers need none. In a
-            summary of release 0.8.0 it is None, `texts` has them, and each pattern begins with the number of its text.
+        packed_texts: a compressed list, since an ORM produces thousands of texts, and most readers need none.
+        unused: always empty.
     """
 
     start_ms: int
     count: int
     records: bytes
     clients: list[tuple[str, str]]
-    texts: list[str]
+    unused: list[str]
     patterns: list[tuple[int, ...]]
-    packed_texts: bytes | None = None
+    packed_texts: bytes
 
     def defined_texts(self) -> list[str]:
         """Raises ValueError."""
         if not self.packed_texts:
-            return self.texts
+            return []
         try:
             if not 0 < zstandard.frame_content_size(self.packed_texts) <= MAX_TEXT_BYTES:
                 raise ValueError("wrong size of the texts")

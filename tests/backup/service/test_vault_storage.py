@@ -28,5 +28,5 @@ def test_only_lasting_storage_off_the_disk_has_no_warning(vault, data, storage, 
     assert protection.storage == storage
     row = {"name": "main", "storage": protection.storage, "storage_warning": protection.warning}
     assert [warning in line for line in vault_warnings([row])] == [True] * bool(warning)
-    beside_a_good_one = list(vault_warnings([row, {"name": "far", "storage": "remote"}]))
+    beside_a_good_one = list(vault_warnings([row, {"name": "far", "storage": "remote", "storage_warning": None}]))
     assert beside_a_good_one == [protection.warning] * bool(protection.warning)

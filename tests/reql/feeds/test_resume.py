@@ -438,9 +438,7 @@ def test_position_of_a_replaced_table_or_index_is_refused(world):
     world.run(T.index_create("v"))
     write(world, ("put", 1, 1))
     of_table, of_index = world.position(T), world.position(T.get_all(1, index="v"))
-    of_earlier_version = f"00:{world.machine.applied_index:x}-0"
     write(world, ("put", 2, 1))
-    assert world.missed(T, of_earlier_version) == [(None, {"id": 2, "v": 1})]
 
     world.run(T.index_drop("v"))
     world.run(T.index_create("v", r.row["id"]))
@@ -450,9 +448,8 @@ def test_position_of_a_replaced_table_or_index_is_refused(world):
     world.run(T.config().update({"name": "renamed"}))
     world.run(U.config().update({"name": "t"}))
     assert len(world.missed(r.table("renamed"), of_table)) == 1
-    for position in of_table, of_earlier_version:
-        with pytest.raises(ReqlOpFailedError, match=REFUSED):
-            world.missed(T, position)
+    with pytest.raises(ReqlOpFailedError, match=REFUSED):
+        world.missed(T, of_table)
 
 
 def test_position_within_a_trimmed_entry_is_refused(world):

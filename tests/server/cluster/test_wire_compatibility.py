@@ -6,6 +6,9 @@ Each digest is the SHA-256 of all messages that commit 827bca5c sends for the sa
 from contextlib import suppress
 from hashlib import sha256
 
+import pytest
+
+from rewinddb.consensus import link_protocol
 from rewinddb.consensus.handshake import MAC_BYTES, KeyExchange
 from rewinddb.consensus.link_protocol import Channel, LinkHandshake, LinkIdentity, LinkRefused
 from rewinddb.server.cluster.control_messages import Control
@@ -20,6 +23,12 @@ from rewinddb.server.cluster.sealed_exchange import ExchangeClient, ExchangeServ
 
 CLIENT_RANDOM = b"\1" * 32
 SERVER_RANDOM = b"\2" * 32
+
+
+@pytest.fixture(autouse=True)
+def announce_as_released(monkeypatch):
+    monkeypatch.setattr(link_protocol, "LINK_VERSIONS", (2, 2))
+    monkeypatch.setattr(link_protocol, "LINK_FEATURES", ())
 
 
 def digest(*messages):

@@ -93,23 +93,6 @@ def test_unusable_path_is_reported(tmp_path):
         DataDirectory(tmp_path / "file" / "data")
 
 
-def test_requested_name_keeps_identity_compatible(tmp_path):
-    """The first release refuses an identity.json with a field that it does not know."""
-    folder = DataDirectory(tmp_path / "data")
-    folder.store_requested_name("alpha")
-    folder.begun()
-    document = json.loads((folder.path / "identity.json").read_text())
-    assert set(document) == {
-        *("format", "server_id", "cluster_id", "created", "login_secret", "member_id", "cluster_secret", "is_begun"),
-        *("name", "peers"),
-    }
-    folder.close()
-    (folder.path / "identity.json").write_text(json.dumps({**document, "asked_name": "beta"}))
-    again = DataDirectory(folder.path)
-    assert again.requested_name == "alpha"
-    again.close()
-
-
 class Crash(BaseException):
     """Simulates a crash of the process."""
 

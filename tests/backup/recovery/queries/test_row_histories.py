@@ -13,7 +13,6 @@ import pytest
 from rewinddb.backup.recovery.queries import row_histories, undo_targets
 from rewinddb.backup.recovery.queries.row_histories import decode_history
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog
-from rewinddb.backup.recovery.reading import history as history_module
 from rewinddb.backup.recovery.reading import spill
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
@@ -528,7 +527,7 @@ def test_only_touched_rows_are_sorted(small, monkeypatch):
 
 
 def test_log_is_read_from_image_one_origin_window_before_query(small, monkeypatch):
-    monkeypatch.setattr(history_module, "WINDOW_ENTRIES", 2)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     for index in (1, 3, 5):

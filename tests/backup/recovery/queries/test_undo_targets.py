@@ -119,9 +119,9 @@ def test_scan_starts_one_origin_window_before_oldest_query(
     past: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Entry 2 defines Anna's origin, and the others refer to it."""
-    monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 5)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 5)
     assert targets_of(past, "7", owner="anna").positions
-    monkeypatch.setattr(undo_targets, "WINDOW_ENTRIES", 1)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 1)
     assert brief(targets_of(past, "7", "2")) == [("2", 1, 3), ("7", 1, 1)]
     monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 2)
     pipe = RecordingPipe()

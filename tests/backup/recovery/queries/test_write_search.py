@@ -11,7 +11,6 @@ import pytest
 
 from rewinddb.backup.recovery.queries import write_groups
 from rewinddb.backup.recovery.queries.write_groups import MAX_GAP_MS
-from rewinddb.backup.recovery.reading import history as history_module
 from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.vaults.format.plan import NoBaseImage
@@ -137,7 +136,7 @@ def test_origin_defined_before_time_range_is_known(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_vault: bool
 ) -> None:
     monkeypatch.setattr(origin, "ENTRY_BYTES", origin.WINDOW_BYTES // 40)
-    monkeypatch.setattr(history_module, "WINDOW_ENTRIES", 40)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 40)
     server, vault, users = Server(tmp_path), OfflineVault(f"file://{tmp_path}/vault"), {}
     more: dict[str, Any] = {}
     server.image(vault)
@@ -482,7 +481,7 @@ def test_progress_is_reported(small: ScriptedHistory, monkeypatch: pytest.Monkey
 def test_log_is_read_from_image_one_origin_window_earlier(
     small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(history_module, "WINDOW_ENTRIES", 2)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 2)
     small.fill(3).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     small.fill(5).by(WritingQuery(*ANNA, "update"), put_row(1, 1))
     for index in (3, 5):
@@ -506,7 +505,7 @@ def test_damage_after_time_range_is_tolerated(small: ScriptedHistory) -> None:
 def test_clock_correction_applies_when_skipping_old_rows(
     small: ScriptedHistory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(history_module, "WINDOW_ENTRIES", 1)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 1)
     step = {"first_index": 3, "doubted_index": 3, "last_index": 6, "by_ms": 60_000}
     log = {**small.fill(6).own_log(2), "clock_steps": [step]}
     assert names(asked(small, log=log, from_ms=64_000)) == list("654")

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import msgspec
 import pytest
-import zstandard
 
 from rewinddb.backup.recovery.queries import (
     large_write_samples,
@@ -20,13 +19,12 @@ from rewinddb.backup.recovery.queries import (
 )
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
-from rewinddb.backup.recovery.reading import history, local_filters, summary_reader
+from rewinddb.backup.recovery.reading import local_filters, summary_reader
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.local_log import LocalLog
 from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import key_filters, query_summaries
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
-from rewinddb.backup.vaults.format.query_summaries import QuerySummary
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
 from rewinddb.server.jobs.pipe import NullPipe
@@ -173,7 +171,7 @@ def test_undo_says_where_its_search_ends(tmp_path: Path, monkeypatch: pytest.Mon
         assert (before["rows"], before["searched_to"]) == (9, searched_to)
     past.image(30)
     past.damage(past.ship((1, 30), (31, 90))[0])
-    monkeypatch.setattr(history, "WINDOW_ENTRIES", 1)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 1)
     found = read_histories(tmp_path, None, QueryId(40), vault=past.access).events["targets"]
     assert (found["before"]["searched_to"], found["after"]["searched_to"]) == (second(40), None)
 
@@ -198,24 +196,17 @@ def test_log_is_read_if_its_summary_is_unusable(tmp_path: Path, pause_ms: int) -
 
 
 def as_of_release_0_8(found: KeyFilter) -> KeyFilter:
-    """Its records have no text, and its patterns have. This log has one text."""
-    summary = found.queries
-    records = zstandard.compress(zstandard.decompress(summary.records)[: 24 * summary.count])
-    earlier = QuerySummary(
-        summary.start_ms, summary.count, records, summary.clients, summary.defined_texts(), summary.patterns
-    )
-    return msgspec.structs.replace(found, queries=None, earlier_queries=earlier)
+    return msgspec.structs.replace(found, queries=None, unused=[0, 1, b"records", [], ["text"], []])
 
 
 @pytest.mark.slow
-def test_summaries_of_release_0_8_are_used(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_is_read_in_place_of_summaries_of_release_0_8(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     past, describe = routine(tmp_path, 90), key_filters.describe_entries
-    _, summarized = past.ship((1, 30), (31, 90))
+    past.ship((1, 30), (31, 90))
     request = FindWrites(filter=WritesFilter(**EVER), source=source_of({"vault": past.access}))
     expected = find_writes(request, NullPipe())
     monkeypatch.setattr(key_filters, "describe_entries", lambda *arguments: as_of_release_0_8(describe(*arguments)))
     add_vault_filters(past.vault)
-    past.damage(summarized)
     assert find_writes(request, NullPipe()) == expected
 
 

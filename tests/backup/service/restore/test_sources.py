@@ -5,7 +5,6 @@ import json
 import pytest
 from rethinkdb import r
 
-from rewinddb.backup.recovery.queries import write_search
 from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.vault_contents import list_segments
@@ -486,7 +485,7 @@ def test_entries_written_by_clone_are_ignored(world, has_both):
 @pytest.mark.slow
 def test_writes_are_found_after_image_with_early_time(world, monkeypatch):
     """The clock was an hour behind for this base backup and the next, and was then corrected."""
-    monkeypatch.setattr(write_search, "WINDOW_ENTRIES", 1)
+    monkeypatch.setattr("rewinddb.model.origin.WINDOW_ENTRIES", 1)
     world.data._now_ms = lambda: world.now_ms
     fill(world, "main")
     since = format_time(world.now_ms)

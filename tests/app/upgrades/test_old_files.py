@@ -4,8 +4,8 @@ import pytest
 from rocksdict import BlockBasedOptions, Options, SstFileWriter
 from twisted.internet.defer import execute
 
-from rewinddb.server.data import old_files
-from rewinddb.server.data.old_files import OldFileRewriter
+from rewinddb.app.upgrades import old_files
+from rewinddb.app.upgrades.old_files import OldFileRewriter
 from rewinddb.storage.layout import table_prefix
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
