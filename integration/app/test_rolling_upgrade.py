@@ -92,6 +92,17 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
             assert "Traceback" not in member.process.output
 
 
+def test_member_goes_back_before_the_last_one_is_upgraded(tmp_path, previous):
+    with closing(Cluster(tmp_path, is_proxied=False, commands=[previous])) as cluster:
+        member = cluster.grow(2).members[1]
+        r.table_create("t").run(member.connect())
+        for count, command in enumerate((COMMAND, previous), 1):
+            assert member.process.stop() == 0
+            cluster.make_leader(member.start(command=command))
+            r.table("t").insert({}).run(conn := member.connect())
+            assert r.table("t").count().run(conn) == count
+
+
 @pytest.mark.parametrize("is_founder_old", [True, False], ids=["new joins old", "old joins new"])
 def test_join_with_a_token_across_versions(tmp_path, previous, is_founder_old):
     commands = (previous, COMMAND) if is_founder_old else (COMMAND, previous)

@@ -45,7 +45,7 @@ def test_printed_time_is_the_same_instant_in_another_zone(time_ms, printing, pas
         "table": "d.t",
         "known_since_log_index": 1,
         "known_since": text,
-        "versions": [{**version, "log_index": 2}],
+        "versions": [{**version, "table_id": "t", "log_index": 2}],
     }
     with zone(printing):
         lines = [*format_history(history, None, 80), localize_times(f"as of ({text}), or {text}.")]
