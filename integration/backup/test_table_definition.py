@@ -220,13 +220,10 @@ def test_restore_compares_constraints_by_their_function(conn, field, is_lost):
 
 @pytest.mark.not_deployed("it stops its server")
 def test_duplicates_that_an_earlier_release_wrote_are_an_issue_until_they_are_gone(start):
-    for command, row in ((COMMAND, {"id": 1, "u": 0}), ((sys.executable, "-c", IGNORING_SERVER), {"id": 2, "u": 0})):
-        server = start(command=command)
-        with server.connect() as conn:
-            if row["id"] == 1:
-                create(conn)
-            assert T.insert(row).run(conn)["inserted"] == 1
-        server.stop()
+    with start(command=(sys.executable, "-c", IGNORING_SERVER)) as server, server.connect() as conn:
+        create(conn)
+        for key in (1, 2):
+            assert T.insert({"id": key, "u": 0}).run(conn)["inserted"] == 1
     with start().connect() as conn:
         assert wait_until(lambda: issues(conn)) == [{"table": "test.t", "index": "u"}]
         target = moment(conn)

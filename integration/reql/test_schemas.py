@@ -14,8 +14,7 @@ from integration.reql.test_constraints import T, cli, newest_query  # noqa: F401
 NUMBERS = json.dumps({"properties": {"n": {"type": "number"}}})
 IGNORING_SERVER = """
 from rewinddb.server.data import constraint_audit, schemas
-schemas.Schemas.row_check = lambda *arguments: None
-del constraint_audit._KINDS["schemas"]
+constraint_audit.ConstraintAudit.tick = schemas.Schemas.row_check = lambda *arguments: None
 from rewinddb.cli.main import main
 main()"""
 
@@ -72,9 +71,9 @@ def test_branch_keeps_the_schema_also_when_it_is_masked(conn, cli):  # noqa: F81
 
 @pytest.mark.not_deployed("it stops its server")
 def test_violated_or_lost_schema_is_an_issue(start):
-    with start() as server:
-        migrate(server.connect())
     with start(command=(sys.executable, "-c", IGNORING_SERVER)) as server:
+        r.table_create("t").run(server.connect())
+        assert T.config().update({"schema": NUMBERS}).run(server.connect())["replaced"] == 1
         assert T.insert({"id": 3, "n": "three"}).run(server.connect())["inserted"] == 1
     with start().connect() as conn:
         assert wait_until(lambda: issue_types(conn)) == {"schema_violated"}
