@@ -76,7 +76,9 @@ class Lifecycle:
         server.features.backups.begin()
         server.periodic_tasks.start(server.timers)
         has_written = server.replica.writers.__contains__
-        server.drivers.guard_queries(server.readers.memory, server.readers.on_long_step, has_written)
+        server.drivers.guard_queries(
+            server.readers.memory, server.machine.store.states, server.readers.on_long_step, has_written
+        )
         check_password(server.settings, server.clients.login.needs_password())
         driver = server.settings.driver
         if server.inherited.sockets:  # a branch's clients have connected already, and do not wait for "Server ready"

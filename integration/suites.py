@@ -54,6 +54,7 @@ EXTENDED = (
     "test_histories.py::test_kept_tables*",
     "test_histories.py::test_erasure_follows_rows*",
     "test_index_reads.py::*4294967296]",
+    "test_one_state.py::*cold_disk",
     "test_replication_clocks.py::*-3600]",
     "test_split_scans.py::*one_scan?3]",
 )
@@ -77,6 +78,7 @@ REAL_STARTS = (
     "test_deploy.py*",
     "test_dist.py*",
     "test_guides.py::*quick-start]",
+    "test_idle_cursors.py::*memory_limit",
     "test_install.py*",
     "test_lifecycle.py*",
     "test_peers.py::test_many_starts*",

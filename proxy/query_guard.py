@@ -21,7 +21,7 @@ from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitErr
 from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
-from rewinddb.proxy.memory_relief import HEADROOM_SHARE, overflow_largest
+from rewinddb.proxy.memory_relief import HEADROOM_SHARE, PinnedStates, overflow_largest
 from rewinddb.reql import feeds
 from rewinddb.reql.context.responses import ClientQueue, QueryAborted
 from rewinddb.reql.execution import evaluator
@@ -67,7 +67,8 @@ class QueryGuard:
         on_long_step: Called, possibly repeatedly, with an item that blocks the reactor for over `LONG_STEP_S`.
         has_written: Returns whether a fiber's query has written anything so far.
         release_memory: Returns the heap's free pages to the system.
-        queues: Lists what waits for clients. These overflow before a query that is smaller is aborted.
+        queues: Lists what waits for clients, besides idle cursors. These go before a smaller query is aborted.
+        states: What idle cursors pin. Required with `queues`.
     """
 
     def __init__(
@@ -80,6 +81,7 @@ class QueryGuard:
         has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None,
         release_memory: Callable[[], object] = lambda: None,
         queues: Callable[[], Iterable[ClientQueue]] | None = None,
+        states: PinnedStates | None = None,
     ) -> None:
         self._pool = pool
         self._memory = memory
@@ -89,6 +91,7 @@ class QueryGuard:
         self._has_written = has_written
         self._release_memory = release_memory
         self._queues = queues
+        self._states = states
         self._is_relieving = False
         self._relieved_at = 0  # the usage after queues were last examined, while it is above the limit
         self._victim: tuple[Fiber, Any] | None = None  # the last aborted fiber and its item, until that has ended
@@ -136,12 +139,12 @@ class QueryGuard:
 
     def _start_relief(self, limit: int) -> None:
         def relieve() -> None:
-            assert self._queues is not None
+            assert self._queues is not None and self._states is not None
             try:
                 excess = self._memory.used_bytes() - limit
                 is_explained = self._victim is not None  # by a query whose memory is about to be freed
                 if not is_explained and overflow_largest(
-                    self._queues(), excess, limit, self._largest_query, self._pool.maybe_yield
+                    self._queues(), self._states, excess, limit, self._largest_query, self._pool.maybe_yield
                 ):
                     self._release_memory()
                     for fiber in self._seen:  # what they had allocated was in the queues

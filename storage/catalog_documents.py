@@ -110,14 +110,8 @@ def save_sindex(changes: WriteSet, catalog: Catalog, table_id: int, index_id: in
         save_next_id(changes, catalog)
 
 
-def save_system(changes: WriteSet, catalog: Catalog, collection: str, key: str) -> None:
-    """Stages a system document, or its deletion."""
-    document = catalog.documents(collection).get(key)
-    if document is None:
-        changes.delete(system_key(collection, key))
-    else:
-        encoded = _ENCODER.encode([PutSystem(collection, key, document)])
-        changes.put(system_key(collection, key), encoded)
+def save_system(changes: WriteSet, collection: str, key: str, document: dict[str, Any]) -> None:
+    changes.put(system_key(collection, key), _ENCODER.encode([PutSystem(collection, key, document)]))
 
 
 def save_kept(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
@@ -147,8 +141,10 @@ def save_changed(changes: WriteSet, catalog: Catalog, effect: Effect) -> None:
             save_table(changes, catalog, table_id)
         case IndexEffect(table_id, index_id):
             save_sindex(changes, catalog, table_id, index_id)
+        case PutSystem(collection, key, document):
+            save_system(changes, collection, key, document)
         case SystemEffect(collection, key):
-            save_system(changes, catalog, collection, key)
+            changes.delete(system_key(collection, key))
 
 
 def save_next_id(changes: WriteSet, catalog: Catalog) -> None:
@@ -180,9 +176,9 @@ def save_catalog(changes: WriteSet, catalog: Catalog) -> None:
             save_sindex(changes, catalog, table.table_id, index.index_id)
     for table_id in catalog.kept:
         save_kept(changes, catalog, table_id)
-    for collection, keys in catalog.system.items():
-        for key in keys:
-            save_system(changes, catalog, collection, key)
+    for collection, documents in catalog.system.items():
+        for key, document in documents.items():
+            save_system(changes, collection, key, document)
     save_next_id(changes, catalog)
 
 

@@ -30,6 +30,13 @@ class StoredFile(NamedTuple):
     keys: int = 0
 
 
+class PinnedBytes(NamedTuple):
+    """The memtables and files that only views keep."""
+
+    memory: int
+    disk: int
+
+
 class WriteSet:
     """An atomic batch of changes. `ranges` are deleted first, then `rows` are written; None deletes a key."""
 
@@ -95,6 +102,13 @@ class Engine(Reader, Protocol):
         """Returns those of some ascending keys that have a value."""
 
     def view(self) -> View: ...
+
+    @property
+    def files_version(self) -> int:
+        """Grows whenever a memtable or a file is added or replaced."""
+
+    def pinned_bytes(self, is_retired: bool) -> PinnedBytes:
+        """What views keep from being freed. That is all of an engine which `is_retired`, and stays open for them."""
 
     def flush(self) -> int:
         """Makes all earlier writes durable and returns their applied index. Blocks."""

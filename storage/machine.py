@@ -10,8 +10,12 @@ because counts and index entries are derived from the stored rows. Checkpoints a
 
 If the engine stalls, `apply` raises Overloaded and keeps its staged work; call it again with the same entries,
 optionally followed by later ones. While writing packed rows or a large entry, it raises Unfinished every `time_slice_s`
-seconds, to be handled in the same way. Until a large entry is complete, `store` shows the state before it. A large
-entry of catalog effects is prepared in slices (`catalog_entry`), written at once, and reported to listeners in slices.
+seconds, to be handled in the same way. A large entry of catalog effects is prepared in slices (`catalog_entry`),
+written at once, and reported to listeners in slices.
+
+Readers never see a part of an entry. An entry that may be divided, or that changes the catalog, begins after the
+earlier ones are written. Until a divided one is complete, `store` is frozen. The system documents of an entry that also
+has rows appear with its last part.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ from rewinddb.model.effect_types import (
     PutSystem,
     RawEffect,
     RowEffect,
-    named,
+    SystemEffect,
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction
@@ -70,6 +74,7 @@ from rewinddb.storage.stored_state import StoredState
 
 PART_ROWS: Final = 900  # engine keys per write; a write of more than 1000 would hold the GIL too long
 PART_BYTES: Final = 4 << 20
+UNDIVIDED_EFFECTS: Final = 32  # up to this many, an entry shares its part with earlier ones, and is never divided
 PREFETCH_EFFECTS: Final = 8  # from this many effects, an entry's old rows are prefetched
 LARGE_EFFECTS: Final = 1024  # an entry with more row effects, as of a large atomic query, is applied in time slices
 LARGE_CATALOG_EFFECTS: Final = 64  # likewise for an entry without rows
@@ -161,6 +166,7 @@ class Machine:
         self._sindexes: dict[int, Sindex] = {}
         self.replaced = ReplacedRowHistory(engine.applied_index + 1)
         self.store = LiveStore(engine, self.catalog, self._visible_counts, self._sindexes, self.replaced.since)
+        self._states, self._written = self.store.states, self.store.written
         self._load(engine, StoredState(engine))
 
     def _load(self, engine: Engine, state: StoredState) -> None:
@@ -185,18 +191,25 @@ class Machine:
         self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
         self._large: _LargeEntry | CatalogEntry | None = None
         self._has_unpacked = False  # the last step unpacked rows, which uses up a time slice
+        self._documents: deque[tuple[int, Effect]] = deque()  # (log index, effect) that `catalog` does not show yet
         self._events: deque[tuple[int, Callable[[], None]]] = deque()  # (log index, its report to listeners)
         self._staged_index = engine.applied_index
         self.unknown_index = engine.applied_index + 1  # the engine may already hold a part of that entry
         self._written_before_drop: dict[int, int] = {}  # the `written_index` of tables that are or were kept
         self.replaced.restart(engine.applied_index + 1)
 
-    def switch(self, engine: Engine, state: StoredState | None = None) -> Engine:
+    def switch(self, engine: Engine, state: StoredState | None = None, keeps_views: bool = False) -> Engine:
         """Switches to another engine, such as a snapshot's. Returns the old one, which the caller must close.
 
         `store` and `catalog` remain the same objects. Listeners are not notified of the differences. `state` is the
-        engine's, if the caller has read it already.
+        engine's, if the caller has read it already. Queries that need the old engine fail, unless the caller
+        `keeps_views` by closing it only after the last one.
         """
+        if engine.applied_index != self.applied_index or self.has_partial_entry:
+            self._states.pin()
+            self._states.fail_future()
+        if not keeps_views:
+            self._states.fail_pinned()
         old, self.engine = self.engine, engine
         self._unblock_checkpoints()
         self.store.switch(engine)
@@ -263,7 +276,7 @@ class Machine:
             self._continue_large(self._large)
         elif self._parts:
             self._write_parts()
-        staged_index = self._staged_index
+        staged_index, stops = self._staged_index, self._states.stops
         for log_index, payload in entries:
             if log_index <= staged_index:
                 continue
@@ -272,7 +285,12 @@ class Machine:
             if payload:
                 self._stage_entry(log_index, payload)
             self._staged_index = staged_index = log_index
-            if len(self._staged.rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES or self._parts:
+            if (
+                len(self._staged.rows) >= PART_ROWS
+                or self._staged_bytes >= PART_BYTES
+                or self._parts
+                or log_index in stops
+            ):
                 self._seal(staged_index)
                 self._write_parts()
         if staged_index > self.engine.applied_index:
@@ -286,6 +304,7 @@ class Machine:
             between_steps()
         time_ms, effects = self._decoded(log_index, payload) if self._proposed else decode_stored(payload)
         if effects and effects[0][0] >= PUT_ROWS:  # type: ignore[operator]  # one comparison for ordinary writes
+            self._write_earlier_entries()
             if effects[0][0] == PUT_ROWS:
                 if self._put_new_rows(log_index, effects[0]):
                     return
@@ -293,22 +312,27 @@ class Machine:
             elif len(effects) > LARGE_CATALOG_EFFECTS and not any(map(RowEffect.includes, effects)):
                 self._begin_catalog_entry(log_index, time_ms, effects)
                 return
-        elif len(effects) > LARGE_EFFECTS and self.time_slice_s is not None:
-            self._begin_large(_LargeEntry(log_index, time_ms, effects))
-            return
+        if may_divide := len(effects) > UNDIVIDED_EFFECTS or len(payload) > PART_BYTES:
+            self._write_earlier_entries()
+            if len(effects) > LARGE_EFFECTS and self.time_slice_s is not None:
+                self._large = entry = _LargeEntry(log_index, time_ms, effects)
+                self._freeze()
+                self._continue_large(entry)
+                return
         changes: list[AppliedChange] = []
-        self._stage_effects(log_index, time_ms, effects, changes)
+        self._stage_effects(log_index, time_ms, effects, changes, may_divide)
         if changes:
             self._events.append((log_index, partial(self._report_changes, log_index, time_ms, changes)))
 
-    def _begin_large(self, entry: _LargeEntry) -> None:
-        """Completes the earlier entries, and keeps readers at that state while this one is written."""
-        self._seal(entry.log_index - 1)
-        self._write_parts()
+    def _write_earlier_entries(self) -> None:
+        if self._staged_index > self.engine.applied_index or self._staged.rows:
+            self._seal(self._staged_index)
+            self._write_parts()
+
+    def _freeze(self) -> None:
+        """Keeps readers and checkpoints at the written state until the next entry is complete."""
         self._block_checkpoints()
         self.store.freeze()
-        self._large = entry
-        self._continue_large(entry)
 
     def _continue_large(self, entry: _LargeEntry | CatalogEntry) -> None:
         """Applies the entry for one time slice. Raises Unfinished if that does not complete it."""
@@ -322,7 +346,7 @@ class Machine:
         while True:
             self._write_parts()
             step = entry.effects[entry.staged : entry.staged + STEP_EFFECTS]
-            self._stage_effects(entry.log_index, entry.time_ms, step, entry.changes)
+            self._stage_effects(entry.log_index, entry.time_ms, step, entry.changes, may_divide=True)
             entry.staged += len(step)
             if entry.staged == len(entry.effects):
                 break
@@ -336,7 +360,7 @@ class Machine:
         self._write_parts()
 
     def _stage_effects(
-        self, log_index: int, time_ms: int, effects: list[RawEffect], changes: list[AppliedChange]
+        self, log_index: int, time_ms: int, effects: list[RawEffect], changes: list[AppliedChange], may_divide: bool
     ) -> None:
         """Stages effects of one entry, and adds those of watched tables to `changes`."""
         between_steps = self.between_steps
@@ -354,7 +378,8 @@ class Machine:
             elif kind == DELETE_ROW:
                 new = None
             else:
-                self._change_catalog(log_index, time_ms, effect)
+                has_rows = self._large is not None or any(map(RowEffect.includes, effects))
+                self._change_catalog(log_index, time_ms, effect, has_rows)
                 rows, ranges = self._staged.rows, self._staged.ranges
                 ahead.clear()  # it may have dropped the rows
                 continue
@@ -392,7 +417,8 @@ class Machine:
                 self._staged_bytes += len(new)
             if table.sindexes:
                 self._update_indexes(table, primary_key, old, new)
-            if len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES:
+            if may_divide and (len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES):
+                self._freeze()
                 self._seal(log_index - 1)
                 rows, ranges = self._staged.rows, self._staged.ranges
 
@@ -411,8 +437,7 @@ class Machine:
         is_ascending = all(map(lt, keys, islice(keys, 1, None)))
         if not is_ascending or not self._is_range_empty(prefix + keys[0], prefix + keys[-1]):
             return False
-        if self._staged.rows or self._staged.ranges:
-            self._seal(log_index - 1)
+        self._freeze()
         table.appended_index = log_index
         step = max(1, min(PART_ROWS, PART_BYTES * len(rows) // max(1, sum(map(len, rows)))))
         for at in range(0, len(keys), step):
@@ -503,7 +528,11 @@ class Machine:
                 part = parts[0]
                 if self.between_steps is not None:
                     self.between_steps()
+                if self._states.unpinned:
+                    self._states.pin()
                 self.engine.write(part.changes, part.applied_index)
+                if self._written.views:
+                    self._written.add(part.changes)
                 for table_id, count in part.counts.items():
                     if count is None:
                         self._visible_counts.pop(table_id, None)
@@ -518,6 +547,8 @@ class Machine:
         finally:
             if not parts and self._large is None:
                 self._unblock_checkpoints()
+            while self._documents and self._documents[0][0] <= self.engine.applied_index:
+                self.catalog.apply(self._documents.popleft()[1])
             while self._events and self._events[0][0] <= self.engine.applied_index:
                 self._events.popleft()[1]()
 
@@ -548,7 +579,7 @@ class Machine:
         if any(self.index_function or sindex.is_ready for sindex in table.sindexes):  # these need the old rows
             pairs = zip(keys, rows, strict=True)
             effects = [(DELETE_ROW if row is None else PUT_ROW, table_id, key, row) for key, row in pairs]
-            self._stage_effects(self._staged_index + 1, 0, effects, [])
+            self._stage_effects(self._staged_index + 1, 0, effects, [], may_divide=True)
         else:
             names = [table.prefix + key for key in keys]
             existing = self.engine.existing(names)
@@ -566,31 +597,35 @@ class Machine:
 
     # --- the catalog
 
-    def _change_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:
+    def _change_catalog(self, log_index: int, time_ms: int, effect: Effect, has_rows: bool) -> None:
         """Changes the catalog in memory and stages the changed documents. Skips effects that are obsolete."""
         self._announce_catalog(log_index, time_ms, effect)
-        if catalog_documents.is_obsolete(self.catalog, effect):
+        if (put := PutSystem.of(effect)) and put.collection == BARRIER_COLLECTION:
+            self._seal(log_index - 1)  # an entry that has a sealed part is written at its end
+        if has_rows and SystemEffect.includes(effect):
+            # Otherwise a stall would show a job as finished, or a row as erased, while the rows are still the old ones.
+            self._documents.append((log_index, effect))
+        elif catalog_documents.is_obsolete(self.catalog, effect):
             return
+        else:
+            self._stage_drops(effect)
+            self._apply_in_memory(effect)
+        catalog_documents.save_changed(self._staged, self.catalog, effect)
+        if self.on_catalog is not None:
+            self._events.append((log_index, partial(self._report_catalog, effect)))
+
+    def _stage_drops(self, effect: Effect) -> None:
         staged, first_range = self._staged, len(self._staged.ranges)
         for table in dropped_tables(self.catalog, effect):
             for index in table.indexes.values():
                 delete_index(staged, table.table_id, index.index_id)
             delete_table(staged, table.table_id)
-        match named(effect):
-            case DropIndex(table_id, index_id):
-                delete_index(staged, table_id, index_id)
-            case PutSystem(collection) if collection == BARRIER_COLLECTION:
-                self._seal(log_index - 1)  # an entry that has a sealed part is written at its end
+        if dropped := DropIndex.of(effect):
+            delete_index(staged, dropped.table_id, dropped.index_id)
         if prefixes := {low for low, _ in staged.ranges[first_range:]}:
             staged.rows = {key: value for key, value in staged.rows.items() if key[:PREFIX_BYTES] not in prefixes}
-        self._apply_in_memory(effect)
-        catalog_documents.save_changed(self._staged, self.catalog, effect)
-        if self.on_catalog is not None:
-            self._events.append((log_index, partial(self._report_catalog, effect)))
 
     def _begin_catalog_entry(self, log_index: int, time_ms: int, effects: list[Effect]) -> None:
-        self._seal(log_index - 1)
-        self._write_parts()
         announce = partial(self._announce_catalog, log_index, time_ms)
         self._large = entry = CatalogEntry(log_index, effects, self.catalog, announce)
         self._continue_catalog_entry(entry)
@@ -602,6 +637,7 @@ class Machine:
             if self._clock() >= until:
                 raise Unfinished("more effects are to be prepared")
         if self._staged_index < entry.log_index:
+            self._states.pin()
             tables, copies = self.catalog.tables, self.catalog.snapshot().tables
             dropped = tables.keys() - entry.catalog.tables.keys()
             entry.retired = [(self._tables[one], tables[one], copies[one]) for one in dropped]
@@ -622,6 +658,8 @@ class Machine:
         self._large = None
 
     def _apply_in_memory(self, effect: RawEffect) -> None:
+        if self._states.unpinned:
+            self._states.pin()
         kind = effect[0]
         if kind in _STORAGE_KINDS:
             for table in dropped_tables(self.catalog, effect):

@@ -57,7 +57,7 @@ from rewinddb.model.errors import (
 from rewinddb.storage.compaction_governor import CompactionGovernor
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.disk_latency import DiskLatency
-from rewinddb.storage.engine import StoredFile, WriteSet
+from rewinddb.storage.engine import PinnedBytes, StoredFile, WriteSet
 from rewinddb.storage.engine_caches import EngineCaches
 from rewinddb.storage.index_lookups import is_lookup
 from rewinddb.storage.layout import UNUSED_PREFIX
@@ -416,6 +416,19 @@ class RocksEngine(RocksReader):
     def has_views(self) -> bool:
         """Whether any view is still open."""
         return any(view.is_open for view in self._views)
+
+    @property
+    def files_version(self) -> int:
+        version: int = self._db.property_int_value("rocksdb.current-super-version-number")
+        return version
+
+    def pinned_bytes(self, is_retired: bool) -> PinnedBytes:
+        size = self._db.property_int_value
+        memory, disk = size("rocksdb.size-all-mem-tables"), size(PROPERTIES["file_bytes"])
+        if is_retired:
+            return PinnedBytes(memory + size(PROPERTIES["cache_bytes"]), disk)
+        live_memory, live_disk = size(PROPERTIES["memtable_bytes"]), size("rocksdb.live-sst-files-size")
+        return PinnedBytes(max(0, memory - live_memory), max(0, disk - live_disk))
 
     def flush(self) -> int:
         covered = self.applied_index

@@ -15,19 +15,23 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import Final
+from typing import Final, TypeVar
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import COMPOUND_ABSENT, OMITTED, omitted_primary_key
+from rewinddb.storage.cached_views import CachedView, WrittenKeys
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
 from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, entries
+from rewinddb.storage.read_states import ReadStates
 from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
+
+_T = TypeVar("_T")
 
 
 def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
@@ -121,11 +125,11 @@ class Store(ABC):
         """
         sindex = self._complete_index(index_id)
         if low and low > OMITTED:
-            omitted = self._omitted_entries(sindex, low, high, limit, reverse)
+            omitted = self._in_steps(lambda store: store._omitted_entries(sindex, low, high, limit, reverse))
             return omitted, list(map(omitted_primary_key, omitted))
         high = OMITTED if high is None else min(high, OMITTED)
         if sindex.has_long_keys:
-            found = list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
+            found = self._in_steps(lambda store: store._long_entries(sindex, low, high, limit, reverse))
             self._complete_index(index_id)  # it may have been dropped between two chunks
             return [key for key, _ in found], [primary_key for _, primary_key in found]
         return self._chunk(sindex.prefix, low, high, limit, reverse)
@@ -140,7 +144,28 @@ class Store(ABC):
             found, values = self._chunk(sindex.prefix, low, high, limit, reverse)
             if values.count(PRESENT) == len(values):
                 return found
-        return [key for key, _ in islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit)]
+        return [key for key, _ in self._long_entries(sindex, low, high, limit, reverse)]
+
+    def _long_entries(
+        self, sindex: Sindex, low: bytes | None, high: bytes | None, limit: int, reverse: bool
+    ) -> list[tuple[bytes, bytes]]:
+        return list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
+
+    def _in_steps(self, read: Callable[[Store], _T]) -> _T:
+        """Runs a read of several steps, and repeats it if one of them yielded and the rows changed meanwhile."""
+        reader = self._reader
+        applied_index = reader.applied_index
+        found = read(self)
+        return (
+            found
+            if reader.applied_index == applied_index and reader is self._reader
+            else self._reread(read, applied_index)
+        )
+
+    def _reread(self, read: Callable[[Store], _T], applied_index: int) -> _T:
+        """Reads one state, if possible the one after that entry."""
+        with closing(self.view()) as view:
+            return read(view)
 
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
@@ -156,8 +181,8 @@ class Store(ABC):
             keys, last = self._reader.scan_values(prefix + low, prefix + high, limit, reverse)
             last = last[PREFIX_BYTES:]
         if reader.applied_index != applied_index or reader is not self._reader:  # it yielded, and rows have changed
-            with closing(self.view()) as view:
-                return view.scan_index_rows(index_id, table_id, low, high, limit, reverse)
+            arguments = index_id, table_id, low, high, limit, reverse
+            return self._reread(lambda store: store.scan_index_rows(*arguments), applied_index)
         prefix = self._prefixes[table_id]
         rows = self._reader.get_many([prefix + key for key in keys])
         return [row for row in rows if row is not None], len(keys), last
@@ -200,7 +225,7 @@ class Store(ABC):
 
 
 class StoreView(Store):
-    """An immutable snapshot of a `Store`. If `is_shared`, the engine's view is freed with its last user."""
+    """An immutable snapshot of a `Store`."""
 
     def __init__(
         self,
@@ -208,12 +233,10 @@ class StoreView(Store):
         catalog: Catalog,
         counts: Mapping[int, int],
         sindexes: Mapping[int, Sindex],
-        is_shared: bool = False,
         on_close: Callable[[], object] = lambda: None,
     ) -> None:
         super().__init__(view, catalog, counts, sindexes)
         self._view = view
-        self._is_shared = is_shared
         self._on_close: Callable[[], object] | None = on_close
 
     def close(self) -> None:
@@ -222,8 +245,12 @@ class StoreView(Store):
         if on_close is None:
             return
         on_close()
-        if not self._is_shared:
-            self._view.close()
+        self._view.close()
+
+    @property
+    def uses_cache(self) -> bool:
+        """Whether lookups of unchanged rows go through the row cache."""
+        return isinstance(self._view, CachedView) and self._view.uses_cache
 
     def view(self) -> StoreView:
         return self
@@ -245,7 +272,9 @@ class LiveStore(Store):
         self.open_views = 0
         self._engine = engine
         self._live_counts = counts
-        self._frozen: View | None = None
+        self.written = WrittenKeys()
+        self.states: ReadStates[StoreView] = ReadStates(engine, lambda: self._reader.applied_index, self._cached_view)
+        self._frozen: CachedView | None = None
         self._ready: dict[int, Sindex] | None = None  # the complete indexes, which views share
 
     def drop_table(self, table: Table) -> None:
@@ -265,26 +294,41 @@ class LiveStore(Store):
 
     def freeze(self) -> None:
         """Keeps all reads and new views at the current state until `thaw`, while the engine is written."""
-        self._reader = self._frozen = self._engine.view()
-        self._read, self._counts = self._frozen.get, dict(self._live_counts)
+        if self._frozen is None:
+            self._reader = self._frozen = CachedView(self._engine.view(), self._engine, self.written, is_shared=True)
+            self._read, self._counts = self._frozen.get, dict(self._live_counts)
 
     def thaw(self) -> None:
-        self._frozen, self._counts = None, self._live_counts
-        self.switch(self._engine)
+        if self._frozen is not None:
+            self._frozen.close()
+            self._frozen, self._counts = None, self._live_counts
+            self._reader, self._read = self._engine, self._engine.get
 
     def switch(self, engine: Engine) -> None:
         """Switches to another engine. Views of the old one are closed when it is."""
-        self._reader = self._engine = engine
+        self.thaw()
+        self.written.forget()
+        self._reader = self._engine = self.states.engine = engine
         self._read = engine.get
         self._prefixes.clear()
 
     def view(self) -> StoreView:
+        return self._view_of(self._engine.view() if self._frozen is None else self._frozen.share())
+
+    def _cached_view(self) -> StoreView:
+        if self._frozen is not None:
+            return self.view()
+        return self._view_of(CachedView(self._engine.view(), self._engine, self.written))
+
+    def _view_of(self, view: View) -> StoreView:
         if self._ready is None:
             self._ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
-        catalog, counts = self.catalog.snapshot(), dict(self._counts)
-        view = self._engine.view() if self._frozen is None else self._frozen
         self.open_views += 1
-        return StoreView(view, catalog, counts, self._ready, view is self._frozen, self._view_closed)
+        return StoreView(view, self.catalog.snapshot(), dict(self._counts), self._ready, self._view_closed)
 
     def _view_closed(self) -> None:
         self.open_views -= 1
+
+    def _reread(self, read: Callable[[Store], _T], applied_index: int) -> _T:
+        held = self.states.rows_at(applied_index)
+        return super()._reread(read, applied_index) if held is None else read(held)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from sortedcontainers import SortedDict
 
-from rewinddb.storage.engine import WriteSet
+from rewinddb.storage.engine import PinnedBytes, WriteSet
 
 
 class _MemoryReader:
@@ -44,6 +44,8 @@ class _MemoryReader:
 class MemoryEngine(_MemoryReader):
     """`flush` saves a copy, which `crash` restores."""
 
+    files_version = 0
+
     def __init__(self) -> None:
         super().__init__(SortedDict(), 0)
         self._flushed: tuple[SortedDict, int] = (SortedDict(), 0)
@@ -65,6 +67,9 @@ class MemoryEngine(_MemoryReader):
 
     def view(self) -> _MemoryReader:
         return _MemoryReader(self._table.copy(), self.applied_index)
+
+    def pinned_bytes(self, is_retired: bool) -> PinnedBytes:
+        return PinnedBytes(0, 0)
 
     def flush(self) -> int:
         self._flushed = (self._table.copy(), self.applied_index)

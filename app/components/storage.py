@@ -17,6 +17,7 @@ from rewinddb.conf.settings import Settings
 from rewinddb.model.effect import encode
 from rewinddb.model.stretches import ID_BYTES, Stretch, beginning_effects
 from rewinddb.server.cluster.service import open_log
+from rewinddb.server.data.cursor_files import release_disk_space
 from rewinddb.server.data.disk_reads import DiskReads
 from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.host.data_directory import DataDirectory
@@ -74,6 +75,7 @@ class Storage:
         self.disk = DiskReads(self.machine, loop.call_soon_threadsafe)
         self.log_time = LogTime(directory.path / CLOCK_FILE, store)
         self.disk_space = Disk(directory.path)
+        self.disk_space.release_cursors = partial(release_disk_space, self.machine.store.states)
         self.checkpoints = create_checkpoint_manager(
             settings.checkpoints,
             data=directory,

@@ -19,8 +19,9 @@ from rewinddb.branches.prepare.audit import WriteAudit
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.operating_system.os_calls import monotonic_seconds, wall_seconds
 from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.disk import NO_DISK
-from rewinddb.reql.context.env import Data, Env
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.context.query_stats import NO_STATS

@@ -110,6 +110,15 @@ def test_administration_requires_empty_servers(server, conn):
     assert "1 seeds" in subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=False).stdout
 
 
+@pytest.mark.not_deployed("the program that it runs takes no certificate")
+def test_comparison_beside_a_writer(start):
+    port = str(start().port)
+    flags = ["--rethinkdb", port, "--rewinddb", port, "--queries", "10", "--writer"]
+    command = [sys.executable, "-m", "integration.reql.beside_rethinkdb", *flags]
+    output = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True).stdout
+    assert "RewindDB: 0 answers mixed states beside a writer, 0 differ without it" in output
+
+
 def errors_of(response):
     """Counts a write's failed rows: 1 if the whole query failed, 0 if the result has no counters."""
     if "e" in response:

@@ -12,6 +12,7 @@ Compile time is linear in the number of terms, whatever their shape, and the com
 from __future__ import annotations
 
 from collections.abc import Callable, Sized
+from functools import partial
 from typing import Any, Final, NoReturn, TypeVar
 
 from rewinddb.model import datum as d
@@ -172,6 +173,8 @@ class Compiler:
         elif spec.traits & MAY_WAIT_FOREVER:
             self.may_wait_forever = True
         node: Node = self.compile_call(spec, raw, path) if spec.compile is None else spec.compile(self, raw, path)
+        if path and spec.traits & (WRITES_ROWS | ADMINISTERS):  # nothing follows the root
+            node.run = partial(_run_and_end_state, node.run)
         if node.arguments and node.consumers is None and (consumers := node.arguments[0].consumers) is not None:
             consumers.append(Consumer(number, node.arguments[1:], bool(node.optargs) or any(raw[2:])))
             node.consumers = consumers
@@ -450,3 +453,12 @@ def make_func(env: Env, slots: tuple[int, ...], body: Node, raw: Any, captured: 
     if len(slots) == 1:
         func.body = body
     return func
+
+
+def _run_and_end_state(run: Callable[[Env], Any], env: Env) -> Any:
+    """Runs a term that writes or waits. Later terms must see its effect, so they read a new state."""
+    try:
+        return run(env)
+    finally:
+        env.end_state()
+        env.read_prepared = False  # a soft write may not be applied yet

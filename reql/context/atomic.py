@@ -5,9 +5,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, Final
 
-from rewinddb.model.errors import ReqlCompileError, ReqlError
+from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlNonExistenceError
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import QueryAborted
 
@@ -22,6 +24,16 @@ def abort_if_atomic(env: Env, error: ReqlError) -> None:
     """Must be called with each error that interrupts a write, or that its result would only count."""
     if env.is_atomic:
         raise AtomicAbort(error)
+
+
+@contextmanager
+def all_or_abort(env: Env) -> Iterator[None]:
+    """Encloses a write in several steps. Otherwise `default` could catch its error, and keep the earlier steps."""
+    try:
+        yield
+    except ReqlNonExistenceError as error:
+        abort_if_atomic(env, error)
+        raise
 
 
 def split_atomic_option(optargs: dict[str, Any]) -> tuple[bool, dict[str, Any]]:

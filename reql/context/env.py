@@ -5,23 +5,22 @@ Terms use nothing else. `app/assembly` provides the implementations; tests use f
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from collections.abc import Callable, Hashable, Sequence
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
-from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
-from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield
-from rewinddb.reql.context.commit import RowBatch, Subscribe
+from rewinddb.reql.context.data import CatalogChange, Data
 from rewinddb.reql.context.disk import Disk
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
+from rewinddb.reql.context.profile import TimedData
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
-from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.context.traffic import TableCounters
 
@@ -39,181 +38,6 @@ class Resource(Protocol):
 
 
 _R = TypeVar("_R", bound=Resource)
-
-CatalogChange = Callable[[Catalog, Callable[[], int]], tuple[list[Effect], Any]]
-"""Plans a catalog change: (latest catalog, ID allocator) -> (effects, result)."""
-
-
-class RowReader(Protocol):
-    """Read access to the rows of a current or historical state.
-
-    A read of a table or index that the state no longer has raises ReqlOpFailedError.
-    """
-
-    @property
-    def catalog(self) -> Catalog: ...
-    def get(self, table_id: int, key: bytes) -> bytes | None: ...
-    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
-    def scan_rows(
-        self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], bytes]: ...
-    def scan_index_chunk(
-        self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], list[bytes]]: ...
-    def scan_index_rows(
-        self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
-    ) -> tuple[list[bytes], int, bytes]:
-        """Returns (the rows of at most `limit` entries, the entry count, the last index key if more may follow)."""
-
-    def count(self, table_id: int) -> int: ...
-    def index_ready(self, index_id: int) -> bool: ...
-    def index_progress(self, index_id: int) -> float: ...
-
-
-class Administration(Protocol):
-    """The rare operations that only the leader's live data supports."""
-
-    def finish_unique(
-        self, table_id: int, index_id: int, query: WritingQuery, pause: Callable[[float], None], may_read: bool
-    ) -> None:
-        """Completes the request to make an index unique, or withdraws it and raises ReqlOpFailedError.
-
-        The error names duplicates if the user `may_read` them.
-        """
-
-    def verifying_schema(self, table_id: int, text: str) -> AbstractContextManager[Callable[[], list[Effect]]]:
-        """Checks a table's rows against a schema, and follows its writes until the context ends. May take long.
-
-        Its value returns the effects that set the schema, to be proposed at once. Both steps raise ReqlOpFailedError
-        with the keys of some rows that do not match.
-        """
-
-    def note(self, query: WritingQuery, done: Sequence[str]) -> None:
-        """Logs a query's change to an object outside the catalog, as (change, what, name)."""
-
-
-class RetainedLog(Protocol):
-    """The entries from which a changefeed resumes."""
-
-    def prepare_replay(self, log_index: int, is_inherited: bool) -> None:
-        """Makes the entries from `log_index` on readable, if possible. May take long, or raise NotLeader.
-
-        `is_inherited` says that a predecessor of this cluster wrote the first of them.
-        """
-
-    def log_first_index(self) -> int:
-        """Returns the index of the oldest entry in the WAL, which `read_log` reads without blocking."""
-
-    def read_log(self, low: int, high: int, max_bytes: int) -> list[tuple[int, bytes]]:
-        """Returns (log index, payload) for entries low to high: at least one, and about `max_bytes` at most."""
-
-    def replay_first_index(self) -> int:
-        """Returns the index of the oldest entry for `replay_log`."""
-
-    def replay_log(
-        self, low: int, high: int, max_entries: int, max_bytes: int, table_ids: Collection[int] | None
-    ) -> list[tuple[int, bytes]]:
-        """Like `read_log`, but reaches back further, where it blocks the fiber and has its own bounds for a batch.
-
-        It may omit the rows of tables other than `table_ids`, and entries with nothing else, but never `high`. An entry
-        that creates a table is complete. Raises ReqlOpFailedError.
-        """
-
-    def replaced(self, table_id: int, log_index: int) -> tuple[int, dict[tuple[int, bytes], list[bytes]]]:
-        """Returns the old rows that entries from `log_index` on overwrote.
-
-        The result is (the first entry with complete information, old rows by (log index, key)). An entry may write a
-        row several times; there is one old row for each write that found one.
-        """
-
-
-class Data(RowReader, Protocol):
-    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
-
-    @property
-    def applied_index(self) -> int: ...
-    @property
-    def newest_soft(self) -> tuple[int, int]:
-        """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
-
-    @property
-    def admin(self) -> Administration:
-        """Raises the error of a write if this data cannot be administered."""
-
-    @property
-    def retained(self) -> RetainedLog:
-        """Raises likewise if it has no log."""
-
-    @property
-    def reservations(self) -> RowReservations: ...
-    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
-        """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
-
-        `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
-        """
-
-    def require_feature(self, feature: str, /) -> None:
-        """Raises ReqlOpFailedError with the reason unless a feature of `model/features` may be used now."""
-
-    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
-        """Returns a row including all proposed writes. Leader only; call it with a batch open."""
-
-    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        """`get_pending` for many keys."""
-
-    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
-        """Waits until a table may be written, and opens a batch for it. Raises TableDropped.
-
-        `prepare` is called after each wait. It may yield, which the caller must not do until it commits the batch.
-        """
-
-    def write_row(
-        self,
-        table_id: int,
-        key: bytes,
-        old: bytes | None,
-        new: bytes | None,
-        durability: str,
-        query: WritingQuery,
-        is_last: bool,
-    ) -> Subscribe | None:
-        """A batch of one row that is admitted at once or raises WriteDeclined.
-
-        It ends with `RowBatch.promise` if it `is_last`, and otherwise with `RowBatch.commit`.
-        """
-
-    def confirm(self) -> None:
-        """Waits until the results of `get_pending` can no longer be lost. For a write that changed nothing."""
-
-    def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
-        """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
-
-    def prepare_read(self, read_mode: str) -> None:
-        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
-
-    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """Like `prepare_read`, for one row. Returns whether other rows may also be read without a further check."""
-
-    def can_read(self, log_index: int) -> bool:
-        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
-
-    def can_write(self) -> bool:
-        """Whether a write would be accepted now. It may still be rejected later."""
-
-    def sync(self, table_id: int) -> None:
-        """Returns when all acknowledged writes are on disk."""
-
-    def view(self) -> Any:
-        """Returns a read-only view of the current state. The caller must close it."""
-
-    def hold(self) -> HeldData:
-        """Returns a `Data` that reads from a view of the current state but writes normally. The caller closes it."""
-
-
-class HeldData(Data, Protocol):
-    """The result of `Data.hold`."""
-
-    def close(self) -> None: ...
 
 
 class TableSource(Protocol):
@@ -385,6 +209,7 @@ class Env:
         "rows_read",
         "shared_parts",
         "slots",
+        "state",
         "stored",
         "user",
         "value_sets",
@@ -403,6 +228,7 @@ class Env:
         self.array_limit = world.array_limit
         self.read_mode = "single"
         self.read_prepared = False
+        self.state: ReadState | None = None  # of the stored rows, once it has read any
         self.resolved: dict[Hashable, Any] = {}  # the tables and indexes that its names stood for when first used
         self.resources: list[Resource] | None = None  # see `own`
         self.rows_read = 0  # from stored tables, so far
@@ -456,7 +282,7 @@ class Env:
                 error.format_message(self.pace)  # the sender of the response cannot yield
             raise
         finally:
-            if self.resources is not None and (response is None or response.cursor is None):
+            if (self.state is not None or self.resources is not None) and (response is None or response.cursor is None):
                 self.release()
 
     def _build_committed(self, build: Callable[..., Response], arguments: Sequence[Any]) -> Response:
@@ -473,6 +299,7 @@ class Env:
 
     def release(self) -> None:
         """Closes what the query owns. A cursor calls it when it is closed."""
+        self.end_state()
         resources, self.resources = self.resources, None
         if resources is not None:
             self.feeds = []  # they refer back to this object
@@ -511,10 +338,44 @@ class Env:
             self.resolved.clear()
 
     def prepare_read(self) -> None:
-        """Must be called before the first read of stored rows."""
+        """Waits until this server may answer in the query's read mode."""
         if not self.read_prepared:
             self.data.prepare_read(self.read_mode)
             self.read_prepared = True
+
+    def prepare_rows(self) -> ReadState:
+        """Must precede each read of stored rows. Returns their state, which the first one fixes."""
+        if not self.read_prepared:
+            self.prepare_read()
+        if self.state is None:
+            self.state = ReadState(self)
+        return self.state
+
+    def prepare_get(self, table_id: int, key: bytes) -> None:
+        """Like `prepare_rows` for one row, which need not wait until soft writes to other rows are applied.
+
+        The query's state is then the future one after those writes, which has the same version of this row.
+        """
+        if not self.read_prepared:
+            self.read_prepared = self.data.prepare_get(self.read_mode, table_id, key)
+        if self.state is None:
+            self.state = ReadState(self) if self.read_prepared else ReadState(self, self.data.newest_soft[0])
+
+    def begin_state(self, log_index: int) -> None:
+        """Makes it read a state that another query has prepared. Raises LookupError unless that is held."""
+        self.state, self.read_prepared = ReadState(self, log_index), True
+        self.read_from(self.state.data)
+
+    def end_state(self) -> None:
+        """Lets the query's next read begin a new state."""
+        state, self.state = self.state, None
+        if state is not None:
+            state.close()
+            if state.data is not state.live:
+                self.read_from(state.live)
+
+    def read_from(self, data: Data) -> None:
+        self.data = data if self.profile is None or self.profile.is_sent else TimedData(data, self.profile)
 
 
 NO_ENV: Final = cast(Env, None)

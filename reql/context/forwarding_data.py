@@ -5,12 +5,8 @@ Each operation is named here, so the type checker reports a wrapper that lacks a
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from rewinddb.model.catalog import Catalog
-
-if TYPE_CHECKING:
-    from rewinddb.reql.context.env import Administration, Data, RetainedLog
+from rewinddb.reql.context.data import Administration, Data, RetainedLog
 
 
 class ForwardingData:
@@ -29,8 +25,7 @@ class ForwardingData:
         self.prepare_read = data.prepare_read
         self.prepare_get = data.prepare_get
         self.can_read = data.can_read
-        self.view = data.view
-        self.hold = data.hold
+        self.states = data.states
         self.can_write = data.can_write
         self.get_pending = data.get_pending
         self.get_pending_many = data.get_pending_many

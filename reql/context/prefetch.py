@@ -14,6 +14,7 @@ from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.errors import Overloaded
 from rewinddb.reql.context.disk import Load, RowChange, ScanChunk
 from rewinddb.reql.context.no_fibers import ATOMIC, NoFiber
+from rewinddb.reql.context.read_state import NEVER_YIELDS
 
 if TYPE_CHECKING:
     from rewinddb.model.catalog import Table
@@ -31,7 +32,8 @@ class NeedsDisk(Overloaded):
 def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
     """Prefetches rows for `env.data.get` or `get_many`."""
     if _reads_live_files(env):
-        is_view = env.data is not env.world.data
+        rows = None if env.state is None or env.state is NEVER_YIELDS else env.state.rows
+        is_view = env.records_reads or (rows is not None and not rows.uses_cache)
         _wait_to_read(env, table, env.world.disk.plan_rows(table.table_id, keys, is_view, is_write=False, query=env))
 
 

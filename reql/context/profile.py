@@ -13,7 +13,7 @@ from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
 
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import JobEffects, RowBatch, WriteDeclined
-from rewinddb.reql.context.env import Data, HeldData
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.forwarding_data import ForwardingData
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.syntax.ids import Term
@@ -86,20 +86,13 @@ class TimedData(ForwardingData):
         self._trace = trace
         self.get = self._timed(READ, data.get, lambda row: row is not None)
         self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
-        self.get_many = self.timed_get_many(data.get_many)
+        self.get_many = self._timed(READ, data.get_many, _count_found)
         self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
         self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
-        self.scan_index_chunk = self.timed_index_scan(data.scan_index_chunk)
-        self.scan_index_rows = self.timed_index_scan(data.scan_index_rows)
-        self.hold = lambda: _HeldTimedData(data.hold(), trace)
+        self.scan_index_chunk = self._timed(INDEX_SCAN, data.scan_index_chunk, lambda found: len(found[0]))
+        self.scan_index_rows = self._timed(INDEX_SCAN, data.scan_index_rows, lambda found: len(found[0]))
         self.writing = self._writing
         self.write_row = _decline
-
-    def timed_get_many(self, get_many: Callable[_P, Any]) -> Callable[_P, Any]:
-        return self._timed(READ, get_many, _count_found)
-
-    def timed_index_scan(self, scan: Callable[_P, Any]) -> Callable[_P, Any]:
-        return self._timed(INDEX_SCAN, scan, lambda found: len(found[0]))
 
     def _timed(self, description: str, read: Callable[_P, _T], count: Callable[[_T], int]) -> Callable[_P, _T]:
         """`read` takes the ID of a table first, or that of an index for an index scan."""
@@ -134,10 +127,8 @@ class TimedData(ForwardingData):
         return "" if table is None else f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
 
 
-class _HeldTimedData(TimedData):
-    def __init__(self, data: HeldData, trace: Trace) -> None:
-        super().__init__(data, trace)
-        self.close = data.close
+def untimed(data: Data) -> Data:
+    return data.untimed if isinstance(data, TimedData) else data
 
 
 def _count_found(rows: list[bytes | None]) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.data import RowReader
 
 SCAN_ROWS: Final = 64
 SCAN_BYTES: Final = 256 << 10

@@ -24,12 +24,16 @@ ProfileTask = TypedDict(
 
 
 class Trace:
-    """The task tree of one query. `tasks` holds the subtasks of the current task, or the top-level tasks."""
+    """The task tree of one query. `tasks` holds the subtasks of the current task, or the top-level tasks.
 
-    __slots__ = ("_now_s", "tasks")
+    `is_sent` once the first batch is complete, after which reads are not timed.
+    """
+
+    __slots__ = ("_now_s", "is_sent", "tasks")
 
     def __init__(self, now_s: WallClock) -> None:
         self._now_s = now_s
+        self.is_sent = False
         self.tasks: list[ProfileTask] = []
 
     @contextmanager

@@ -9,12 +9,11 @@ from collections.abc import Callable, Hashable
 from contextlib import nullcontext
 from functools import partial
 from typing import Any, Final
-from weakref import WeakSet
 
 import orjson
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError, ReqlResourceLimitError
+from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
@@ -23,11 +22,14 @@ from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import split_atomic_option
+from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.historical_permissions import HistoricalPermissions
+from rewinddb.reql.context.idle_cursors import IDLE_CURSORS
 from rewinddb.reql.context.noreply_order import UnappliedWrites, connection_of
-from rewinddb.reql.context.profile import STREAM, TimedData, describe, is_profile_requested
+from rewinddb.reql.context.profile import STREAM, describe, is_profile_requested, untimed
 from rewinddb.reql.context.query_stats import SAMPLE_MASK, Call, Entry, rows_in
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import (
     ARRAY,
     ATOM,
@@ -112,35 +114,35 @@ SINGLE_ROW_WRITE_PREFIXES: Final = (
 )
 
 
-IDLE_CURSORS: Final[WeakSet[StreamCursor]] = WeakSet()
-"""The cursors of this process that wait for a request, whether from a driver, the console or another member."""
-
-
 class StreamCursor:
-    """The rest of a stream between responses, and a `ClientQueue`.
+    """The rest of a stream between responses, and an `IdleCursor`.
 
     Rows that did not fit into a response wait in `_left`.
     """
 
-    __slots__ = ("__weakref__", "_env", "_left", "_limits", "_stream", "call")
+    __slots__ = ("_env", "_failure", "_left", "_limits", "_stream", "call")
 
     def __init__(self, env: Env, stream: Stream) -> None:
         self.call: Call | None = None  # records the later batches
         self._env = env
-        self._stream: Stream | None = stream  # None after an overflow
+        self._stream: Stream | None = stream  # None after `fail`
+        self._failure: NewError | None = None
         self._limits = batch_limits(env)
         self._left: list[bytes] = []
         if stream.chunk_size is FULL_CHUNKS:
             stream.set_chunk_size(ChunkSize(1) if env.may_be_slow_per_row else ChunkSize())
 
     def first_batch(self) -> Response:
-        return self._batch(self._limits.first)
+        response = self._batch(self._limits.first)
+        if response.cursor is not None:
+            self._env.own(self)  # the query may still fail before the response is sent
+        return response
 
     def next_batch(self) -> Response:
         call = self.call
         assert call is not None
         call.resume()
-        IDLE_CURSORS.discard(self)
+        IDLE_CURSORS.pop(self, None)
         try:
             response = self._env.respond(self._batch, self._limits.later)
         except (Exception, Interrupted):
@@ -150,35 +152,35 @@ class StreamCursor:
         return response
 
     def close(self) -> None:
-        IDLE_CURSORS.discard(self)
+        IDLE_CURSORS.pop(self, None)
         if self._stream is not None:
             self._stream.close()
         self._env.release()
 
-    def queued_bytes(self) -> int:
-        if self not in IDLE_CURSORS:
-            return 0
+    @property
+    def states(self) -> list[ReadState]:
+        return [] if self._env.state is None else [self._env.state]
+
+    def held_bytes(self) -> int:
         return sum(map(len, self._left)) + estimate_bytes(self._stream, self._env.slots, self._env.params)
 
-    def overflow(self) -> None:
+    def fail(self, error: NewError) -> None:
         self.close()
-        env = self._env
+        env, self._failure = self._env, error
         self._stream, self._left, env.slots, env.params, env.stored, env.value_sets = None, [], [], (), None, None
 
     def _batch(self, limits: tuple[int, int, float]) -> Response:
         env, stream = self._env, self._stream
         if stream is None:
-            raise ReqlResourceLimitError(
-                "The cursor was closed because the server reached its memory limit (setting `limits.memory_bytes`).  "
-                "Run the query again, and keep fewer cursors open."
-            )
+            assert self._failure is not None
+            raise self._failure()
         CHECK_JSON_SIZE.set(env.checks_text_size)
         batch = ResponseBatch(self._left, self._limits.min_rows, limits, env.world.seconds)
         read_all(env, stream, batch)
         items, self._left = batch.split()
         if not self._left and batch.is_last(stream):
             return Response(SEQUENCE, items, stream.notes())
-        IDLE_CURSORS.add(self)
+        IDLE_CURSORS[self] = object()
         return Response(PARTIAL, items, stream.notes(), cursor=self)
 
 
@@ -236,7 +238,7 @@ class CompiledQuery:
             root.run = call_runner(spec, root.arguments, root.optargs, root.path, has_args)
         given = compiler.global_optargs
         self.options = {name: node for name, node in given.items() if name not in ("db", "query_label")}
-        self.is_atomic = compiler.is_atomic
+        self.is_atomic = compiler.is_atomic and compiler.write_count > 0  # every read sees one state anyway
         has_options = bool(self.options) or self.is_atomic
         self.slot_count = compiler.slot_count
         self.large_tree = compiler.large_tree
@@ -249,13 +251,13 @@ class CompiledQuery:
         self.shared_parts = shared_parts(root, given) if compiler.may_wait_forever and not is_large else None
         self.writes = compiler.write_count > 0
         label = given["query_label"].constant if "query_label" in given else None
-        self.texts = ShapeTexts(root.raw, label, self.is_atomic)
+        self.texts = ShapeTexts(root.raw, label, compiler.is_atomic)
         self.kept_stats: dict[Hashable, Entry] = {}
         self.stats_texts = None
         if not compiler.names_system_db:
             shown = [root.term, [None]] if is_large else root.raw
             db = default_db_name(given["db"].raw if "db" in given else None) or ""
-            self.stats_texts = ShapeTexts(shown, label, self.is_atomic, default_db=db, shows_indexes=True)
+            self.stats_texts = ShapeTexts(shown, label, compiler.is_atomic, default_db=db, shows_indexes=True)
         self.point_get = None if has_options else compile_point_get(root, self.stats_texts)
         self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1 and not self.is_atomic
         self.follows_noreply = self.writes and not compiler.names_system_db
@@ -504,6 +506,8 @@ class ReqlEvaluator:
     def _first_response(self, env: Env, shape: CompiledQuery, context: QueryContext) -> Response:
         if shape.options:
             self._apply_options(env, shape.options)
+        if env.parts is not None and env.parts.log_index:
+            env.begin_state(env.parts.log_index)
         if shape.is_profiled:
             return self._run_profiled(env, shape.root, context)
         env.may_defer_response = shape.ends_with_write and context.accepts_deferred
@@ -514,7 +518,7 @@ class ReqlEvaluator:
     ) -> Response | DeferredResponse:
         """Its scans are not divided, because other processes cannot read its snapshot."""
         execute = partial(self._execute, shape, parameters, context, call, None)
-        answer, commit = self._world.data.run_atomically(execute, shape.writes)
+        answer, commit = self._world.data.run_atomically(execute, may_write=True)
         assert isinstance(answer, Response)
         if commit is not None:
             if context.accepts_deferred:
@@ -524,14 +528,13 @@ class ReqlEvaluator:
 
     def _run_profiled(self, env: Env, root: Node, context: QueryContext) -> Response:
         """Runs a query and records its profile up to the first batch."""
-        data = env.data
         env.profile = trace = Trace(self._world.now_s)
-        env.data = TimedData(data, trace)
+        env.read_from(env.data)
         with trace.task(describe(root)):
             value = root.run(env)
         with trace.task(STREAM) if value.__class__ not in DATUM_TYPES and is_sequence(value) else nullcontext():
             answer = self.answer(env, value, context.returns_empty_batches)
-        env.data = data
+        env.data, trace.is_sent = untimed(env.data), True
         answer.profile = orjson.dumps(trace.tasks)
         return answer
 
@@ -565,6 +568,7 @@ class ReqlEvaluator:
                 batch_limits(env)
             except ReqlError as error:
                 env.batch_error = error
+        env.end_state()
         if "view" in options:
             env.data = self._world.data_at(env, as_string(env, options["view"]))
         if "at" in options:

@@ -19,6 +19,7 @@ from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NoFiber
 from rewinddb.reql.context.prefetch import NeedsDisk
 from rewinddb.reql.context.query_stats import Call, Entry, rows_in
+from rewinddb.reql.context.read_state import NEVER_YIELDS
 from rewinddb.reql.context.responses import DeferredRead, QueryAborted
 from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.reql.runtime.values import DATUM_TYPES, SingleSelection
@@ -106,7 +107,7 @@ def read_inline(
     """
     env = Env(world, _Limits(world.cpu_seconds), user, slot_count)
     env.params = parameters
-    env.read_prepared = True
+    env.read_prepared, env.state = True, NEVER_YIELDS
     env.checks_text_size = checks_text_size
     return _run(root, tables, env, stats, texts, 0)
 

@@ -14,7 +14,10 @@ from typing import Any
 
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.idle_cursors import IDLE_CURSORS
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
 from rewinddb.reql.feeds.hub import UNAVAILABLE
 from rewinddb.reql.feeds.live import LiveFeed
@@ -24,7 +27,7 @@ from rewinddb.reql.streams.row_sources import Stream
 
 
 class FeedCursor:
-    """Implements `responses.ChangefeedCursor` for a query with changefeeds."""
+    """Implements `responses.ChangefeedCursor` for a query with changefeeds, and `IdleCursor`."""
 
     __slots__ = ("_direct", "_empty_after_s", "_env", "_left", "_limits", "_squash_s", "_stream", "_was_full")
 
@@ -106,7 +109,22 @@ class FeedCursor:
             if feed.feed.table_id:
                 feed.feed.fail(ReqlOpFailedError(UNAVAILABLE))
 
+    @property
+    def states(self) -> list[ReadState]:
+        return [feed.state for feed in self._env.feeds if feed.state is not None]
+
+    def held_bytes(self) -> int:
+        return sum(map(len, self._left))
+
+    def fail(self, error: NewError) -> None:
+        IDLE_CURSORS.pop(self, None)
+        for feed in self._env.feeds:
+            if feed.state is not None:
+                feed.state.fail(error)
+                feed.feed.fail(error())
+
     def close(self) -> None:
+        IDLE_CURSORS.pop(self, None)
         self._stream.close()
         self._env.release()
 
@@ -117,6 +135,7 @@ class FeedCursor:
 
     def _collect(self, max_rows: int, max_bytes: int) -> Response:
         env = self._env
+        IDLE_CURSORS.pop(self, None)
         CHECK_JSON_SIZE.set(env.checks_text_size)
         env.resolved.clear()  # a feed outlives the tables in which it looks up rows for its changes
         items, self._left = self._left, []
@@ -139,6 +158,10 @@ class FeedCursor:
         now_s = env.world.now_s()
         for feed in env.feeds:
             feed.last_sent_s, feed.ends_response = now_s, False
+            if feed.state is not None:
+                IDLE_CURSORS[self] = object()
+        if env.state is not None:
+            env.end_state()
         return Response(PARTIAL, items, self._notes(), cursor=self)
 
     def _wait(self, began_s: float) -> bool:

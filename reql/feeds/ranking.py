@@ -93,6 +93,7 @@ class SliceOrder:
     def _first(self, env: Env, needed: int) -> list[IndexEntry]:
         found: list[IndexEntry] = []
         unvisited: dict[bytes, list[tuple[bytes, EntryId]]] = {}  # each row's entries that the scan has yet to reach
+        env.end_state()  # it may lack changes that were taken
         scan = self._new_scan()
         scan.may_wait = False  # the prefix should not get ahead of the changes that were taken
         for rows in scan.chunks(env):
@@ -102,8 +103,6 @@ class SliceOrder:
                 if entries is None:
                     keys = [primary_key] if self._keys_of is None else self._keys_of(row)
                     entries = unvisited[primary_key] = self._within(primary_key, keys)
-                if not entries:
-                    continue  # the index has changed since
                 key, identity = entries.pop(0)
                 transformed = apply_to_row(env, self._operations, row)
                 if transformed:

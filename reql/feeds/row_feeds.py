@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, differing_fields, lazy_row
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import NoFiber
@@ -170,49 +171,33 @@ class RangeFeed(RowChangeFeed):
         copies: Callable[[bytes, bytes | None], int] | None,
         transformations: list[Operation],
         initial: Stream | None,
-        view: Any,
     ) -> None:
         is_literal = copies is None and not transformations
         super().__init__(env, feed, options, is_literal)
         self._copies = copies
         self._transformations = transformations
         self._initial_rows = initial
-        self._view = view  # the view that the initial rows are read from
+        if initial is not None:  # nothing has yielded since subscribing, so this is exactly what it will not report
+            self.state = env.prepare_rows().retain()
 
     @property
     def reports_stored_rows(self) -> bool:
         """Whether `old_val` and `new_val` are each null or the row as one write found and left it."""
         return self.options.squash_s is None and all(one.kind == "filter" for one in self._transformations)
 
-    def close(self) -> None:
-        self._release_view()
-        super().close()
-
-    def _release_view(self) -> None:
-        view, self._view = self._view, None
-        if view is not None:
-            view.close()
-
     def initial_chunks(self, env: Env) -> Any:
         stream, self._initial_rows = self._initial_rows, None
         return None if stream is None else self._read_initial(env, stream)
 
     def _read_initial(self, env: Env, stream: Stream) -> Any:
-        live = env.data
+        """The rows come from the state at which the feed began, since it reports all later writes as changes."""
         try:
-            while True:
-                # Initial rows come from the state at which the feed began, since the feed reports all later writes as
-                # changes. The view is set for each chunk, because the steps after `changes` share this `env`.
-                env.data = self._view
-                try:
-                    rows = stream.chunk(env)
-                finally:
-                    env.data = live
-                if rows is None:
-                    return
+            while self.state is not None and (rows := self.state.run(stream.chunk, env)) is not None:
                 yield [{"new_val": row} for row in rows if row is not None]
+        except ReqlOpFailedError as error:
+            raise self.feed.failure or error from None
         finally:
-            self._release_view()
+            self.release_state()
 
     @cached_property
     def _reads(self) -> RowReads | None:

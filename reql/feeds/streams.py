@@ -12,6 +12,7 @@ from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE_FEED, partial_body
 from rewinddb.reql.feeds.channel import ChangeLink, FeedGroup, Subscription
 from rewinddb.reql.feeds.hub import UNAVAILABLE
@@ -74,9 +75,13 @@ class FeedOptions(NamedTuple):
 
 
 class FeedStream(Stream):
-    """Base class of feeds: emits states, initial values, then changes. `note` is its response note."""
+    """Base class of feeds: emits states, initial values, then changes. `note` is its response note.
+
+    `state` is the retained state of its initial values, until they are read.
+    """
 
     note = SEQUENCE_FEED
+    state: ReadState | None = None
 
     def __init__(self, env: Env, feed: Subscription, options: FeedOptions) -> None:
         super().__init__(is_infinite=True)
@@ -94,7 +99,13 @@ class FeedStream(Stream):
     def close(self) -> None:
         self._initial = None  # a generator refers back to the feed
         self._expanding.clear()
+        self.release_state()
         self.feed.close()
+
+    def release_state(self) -> None:
+        state, self.state = self.state, None
+        if state is not None:
+            state.close()
 
     def start_sharing(self) -> None:
         """Called once all operations are added, before the first batch."""
@@ -113,6 +124,7 @@ class FeedStream(Stream):
         return self._begun and self._initial is None and not self.feed.has_skipped
 
     def source_chunk(self, env: Env) -> Rows | None:
+        env.end_state()  # a function of a change must not read rows from before it
         if not self._begun:
             self._begun = True
             return self._begin(env)

@@ -174,16 +174,16 @@ class _Advisor:
 
 def _sample(env: Env, source: ScannedTable) -> list[bytes]:
     """Returns rows from all parts of a table. From a slow disk they are loaded together, while other queries run."""
-    data, table_id = estimation_data(env), source.table.table_id
+    table_id = source.table.table_id
     for reverse in (False, True):
         source.prefetch(env, 0, ALL_KEYS, 1, reverse)
-    first, last = (data.scan_rows(table_id, *ALL_KEYS, 1, reverse)[1] for reverse in (False, True))
+    first, last = (estimation_data(env).scan_rows(table_id, *ALL_KEYS, 1, reverse)[1] for reverse in (False, True))
     ranges = [(point, ALL_KEYS[1]) for point in split_points(first, last, SAMPLE_POINTS)]
     if env.world.disk.is_cold(table_id):
         prefetch_scan(env, source.table, ScanChunk(0, ranges, ROWS_PER_POINT))
     rows: dict[bytes, None] = {}
     for keys in ranges:
-        rows |= dict.fromkeys(data.scan_rows(table_id, *keys, ROWS_PER_POINT)[0])
+        rows |= dict.fromkeys(estimation_data(env).scan_rows(table_id, *keys, ROWS_PER_POINT)[0])
         if sum(map(len, rows)) > MAX_SAMPLE_BYTES:
             break
     return list(rows)

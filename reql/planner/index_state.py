@@ -1,18 +1,16 @@
-"""Reads entries and rows from one state. Otherwise a row could move from an unread key to one that was read."""
+"""Reads the index entries and rows of a plan, and yields in proportion to that work."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
 from itertools import compress
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.key_splits import Range
-from rewinddb.model.scan_pause import SCAN_PAUSE, with_pause
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
-from rewinddb.reql.context.profile import TimedData
+from rewinddb.reql.context.profile import untimed
 from rewinddb.reql.planner.dependencies import recorder
 from rewinddb.reql.planner.plan import Plan, ScannedTable
 
@@ -21,54 +19,36 @@ ENTRIES_PER_SEEK: Final = 8  # the cost of beginning a range
 
 
 class IndexState:
-    """Reads the query's data, and takes a view of it before other queries may run. Short reads need none.
-
-    With `is_estimate`, it reads `estimation_data`, which may change.
+    """Reads the query's data, or with `is_estimate` its `estimation_data`.
 
     Attributes:
         is_used: The result may depend on what it has read. It is cleared if the plan is given up.
     """
 
-    __slots__ = (
-        "_env", "_get_many", "_is_cold", "_is_trial", "_may_change", "_scan", "_source", "_view", "_work", "is_used",
-    )  # fmt: skip
+    __slots__ = ("_env", "_is_cold", "_is_estimate", "_is_trial", "_source", "_work", "is_used")
 
     def __init__(self, env: Env, source: ScannedTable, is_estimate: bool = False) -> None:
-        data = estimation_data(env) if is_estimate else env.data
         self._env = env
         self._source = source
-        self._scan, self._get_many = data.scan_index_chunk, data.get_many
-        self._may_change = not is_estimate and _untimed(env) is env.world.data
+        self._is_estimate = is_estimate
         self._is_cold = env.world.disk.is_cold(source.table.table_id)
-        self._view: Any = None
         self._work = 0  # since the last yield, in entries
         self.is_used = True
         self._is_trial = env.is_live and not is_estimate
         if self._is_trial:
             recorder(env).begin_trial()
 
-    def pin(self) -> None:
-        """Must precede anything that may yield."""
-        if self._may_change:
-            data = self._env.data
-            self._may_change, self._view = False, data.view()
-            self._scan, self._get_many = self._view.scan_index_chunk, self._view.get_many
-            if isinstance(data, TimedData):
-                self._scan, self._get_many = data.timed_index_scan(self._scan), data.timed_get_many(self._get_many)
-
     def close(self) -> None:
         if self._is_trial:
             recorder(self._env).end_trial(self.is_used)
-        if self._view is not None:
-            self._view.close()
 
     def entries(self, index: Index, keys: Range, limit: int, reverse: bool = False) -> tuple[list[bytes], list[bytes]]:
         """Returns entries and their primary keys. Raises ReqlOpFailedError if the state does not have the range."""
         if self._is_cold or self._work >= CHUNK_ENTRIES:
             self._yield()
             self._source.prefetch(self._env, index.index_id, keys, limit, reverse)
-        pause = partial(self._pin_and_pause, SCAN_PAUSE.get())
-        found: tuple[list[bytes], list[bytes]] = with_pause(pause, self._scan, index.index_id, *keys, limit, reverse)
+        data = estimation_data(self._env) if self._is_estimate else self._env.data
+        found = data.scan_index_chunk(index.index_id, *keys, limit, reverse)
         self._work += ENTRIES_PER_SEEK + len(found[0])
         return found
 
@@ -78,7 +58,7 @@ class IndexState:
             self._yield()
         if self._is_cold:
             prefetch_rows(self._env, self._source.table, keys)
-        rows: list[Any] = self._get_many(self._source.table.table_id, keys)
+        rows: list[Any] = self._env.data.get_many(self._source.table.table_id, keys)
         found: dict[bytes, bytes] = dict(compress(zip(keys, rows, strict=True), rows))
         self._source.count_chunk(self._env, list(found.values()))
         self._work += len(keys) * CHUNK_ENTRIES // self._source.traffic.chunk_rows
@@ -106,21 +86,11 @@ class IndexState:
         self.is_used = len(keys) < budget
         return keys if self.is_used else None
 
-    def _pin_and_pause(self, pause: Callable[[], object]) -> None:
-        self.pin()
-        pause()
-
     def _yield(self) -> None:
-        self.pin()
         self._work = 0
         self._env.maybe_yield()
 
 
-def estimation_data(env: Env) -> Any:
+def estimation_data(env: Env) -> Data:
     """The data for reads that only guide a choice. They are neither profiled nor a cause of conflicts."""
-    return env.world.data if env.records_reads else _untimed(env)
-
-
-def _untimed(env: Env) -> Any:
-    data: Any = env.data
-    return data.untimed if isinstance(data, TimedData) else data
+    return env.world.data if env.records_reads else untimed(env.data)

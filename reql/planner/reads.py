@@ -1,7 +1,7 @@
 """The reads that replace the chunks of a scan: they return the rows that a plan names, in the scan's order.
 
-Invariant: a row that passes the filters throughout the read is returned exactly once. A read only ever continues after
-the scan's last key, so it can leave any chunk, or all the rest, to the scan.
+Invariant: a row that passes the filters is returned exactly once. A read only ever continues after the scan's last key,
+so it can leave any chunk, or all the rest, to the scan.
 """
 
 from __future__ import annotations

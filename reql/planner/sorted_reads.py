@@ -242,8 +242,6 @@ class _SortedRead:
         return b""
 
     def _compare(self, rivals: Rivals, entries: int) -> None:
-        if self._lookups:
-            self._state.pin()
         estimates = Estimates(self._source, other_plans(rivals(), self._plan))
         if estimates.cheapest(self._env, min(entries, self._budget)) is not None:
             raise _TooCostly
@@ -251,7 +249,6 @@ class _SortedRead:
     def _passing(self, entries: Entries) -> Entries:
         """Keeps the rows that pass, or on which a filter fails: the query raises that if it needs the row."""
         rows = self._state.rows(list(entries.values()))
-        self._state.pin()
         kept, has_failed = self._required.keep_texts(self._filters, list(rows.values()))
         self._needs_sort |= has_failed  # whose input passes the filters again
         if len(kept) < len(entries):

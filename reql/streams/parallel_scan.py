@@ -83,6 +83,10 @@ class ScanStrategy(Protocol):
 
     now_s: float | None  # the query's timestamp; None for the current time
 
+    @property
+    def log_index(self) -> int:
+        """That of the state to read, which the process must hold; 0 for the present one."""
+
     def read(self, env: Env, stream: Any, consumer: StreamConsumer) -> None:
         """Feeds all rows of a `RangeSource`-backed stream to a consumer."""
 
@@ -109,9 +113,11 @@ class PartScan:
         keys: Range,
         before: int,
         now_s: float,
+        log_index: int,
         ends: Callable[[], bool],
     ) -> None:
         self.now_s: float | None = now_s
+        self.log_index = log_index
         self._scan_id = scan_id
         self._keys = keys
         self._before = before

@@ -537,19 +537,20 @@ class RowWriter:
         If the batch changed nothing, the rows that it read may come from uncommitted writes, so it waits for those
         instead. That wait also detects lost leadership, as a commit would.
 
-        With `is_last`, nothing more is written, so the wait may be left to the sender of the response.
+        With `is_last`, nothing more is read or written, so the wait may be left to the sender of the response.
         """
         env, batch = self._env, self._batch
         if batch is None:
             return
         self._end_batch()
+        if is_last:  # applying the write would pin the state
+            env.end_state()
         if batch.effects:
             self._source.traffic.written += len(batch.effects)
             if is_last and env.may_defer_response:
                 env.promise = batch.promise(self._durability)
             else:
                 batch.commit(self._durability)
-                env.read_prepared = False  # a soft commit may not be applied yet
                 env.fibers.maybe_yield()  # a soft commit may not have waited
         else:
             env.data.confirm()

@@ -257,10 +257,11 @@ def _commit(
     if env.world.disk.is_slow:
         _require_cached(plan_unique(env, table, ((key, old, new),)))
     durability = durability or table.options.get("durability") or "hard"
+    if env.state is not None:  # applying the write would pin it
+        env.end_state()
     try:
         env.promise = env.data.write_row(table.table_id, key, old, new, durability, env.query, env.may_defer_response)
     except WriteDeclined:
         return False
     source.traffic.written += 1
-    env.read_prepared = False  # a soft commit may not be applied yet
     return True

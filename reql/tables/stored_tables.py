@@ -1,7 +1,7 @@
 """Read access to stored tables: key lookups, and primary and secondary index scans that return rows as JSON text.
 
-Between chunks a scan holds only its last key, so an idle cursor uses no memory and pins no data. As in RethinkDB, a
-long read is therefore not a point-in-time view. If its table or index is dropped meanwhile, the next chunk raises.
+Between chunks a scan holds only its last key. Every read is prepared here, which keeps the query at one state
+(`context/read_state`). If its table or index is dropped meanwhile, the next chunk raises.
 """
 
 from __future__ import annotations
@@ -69,8 +69,8 @@ class StoredTable:
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         table_id = self.table.table_id
-        if not env.read_prepared:
-            env.read_prepared = env.data.prepare_get(env.read_mode, table_id, encoded)
+        if env.state is None or not env.read_prepared:
+            env.prepare_get(table_id, encoded)
         if env.read_mode == "majority":
             _check_linearizable(env)
         if env.world.disk.is_slow:
@@ -120,7 +120,7 @@ class StoredTable:
         """Must be called before each read, since the user's permission may have been revoked."""
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
-        env.prepare_read()
+        env.prepare_rows()
         if env.read_mode == "majority":
             _check_linearizable(env)
 

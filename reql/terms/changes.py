@@ -84,6 +84,7 @@ CHANGES_OPTARGS: dict[str, Any] = {
 
 def changes(env: Env, value: Any, *, path: Path, **optargs: Any) -> Any:
     """An endless stream of {old_val, new_val} for the rows that `value` selects, or the change stream of a database."""
+    env.end_state()
     if value.__class__ is Db:
         return _with_path(_change_stream(env, value, optargs), path)
     options = _options(env, optargs, env.shared_parts.get(path) if env.shared_parts else None)
@@ -293,9 +294,6 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
     source: StoredTable = stream.source
     _prepare(env, source)
     feed = _subscribe(env, source, options, route_of(stream, operations))
-    # No yield between subscribing and taking the view, so the view holds exactly what the feed will not report.
-    view = env.own(env.data.view()) if options.include_initial else None
-    initial = stream if view is not None else None
     index_id = 0 if isinstance(stream, (TableScan, PrimaryKeyLookup)) else stream.index.index_id
     resumable = partial(ResumableRangeFeed, table=source.table, index_id=index_id)
     return (resumable if options.include_positions else RangeFeed)(
@@ -304,8 +302,7 @@ def _range_feed(env: Env, stream: Any, options: FeedOptions) -> FeedStream:
         options,
         copies=_copies(stream),
         transformations=list(operations),
-        initial=initial,
-        view=view,
+        initial=stream if options.include_initial else None,
     )
 
 
@@ -362,6 +359,7 @@ def _prepare(env: Env, source: StoredTable) -> None:
     """Prepares the read for a feed of a stored table."""
     _ignore_outdated_mode(env)
     source.prepare_read(env)
+    env.end_state()  # subscribing may wait
 
 
 def _ignore_outdated_mode(env: Env) -> None:

@@ -229,6 +229,7 @@ def _wait_for_servers(env: Env, timeout_s: int | None, needs_all: bool) -> None:
     A query runs on a leaderless server only after an election timeout, so without `timeout_s` it then fails
     immediately.
     """
+    env.end_state()
     system, waited_s = env.world.system, 0.0
     while True:
         has_leader = system.has_leader(env.data.catalog)

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import Any
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
+from rewinddb.reql.context.atomic import all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func, SingleSelection, as_datum, as_func_or_constant
 from rewinddb.reql.streams.row_sources import as_stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, term
 from rewinddb.reql.syntax.traits import NEEDS_LEADER, RUNS_ONCE
-from rewinddb.reql.tables.write_isolation import WriteIsolation
+from rewinddb.reql.tables.write_input import for_each_chunks
 
 FOR_EACH_FAILED = "FOR_EACH expects one or more basic write queries."
 
@@ -25,8 +27,8 @@ def for_each(env: Env, rows: Any, function: Func) -> dict[str, Any]:
     """Runs a write for each row and adds up the results."""
     total: dict[str, Any] = {}
     warnings: list[str] = []
-    with WriteIsolation(env) as before:
-        for chunk in before.chunks_for_queries(as_stream(env, rows)):
+    with all_or_abort(env), closing(for_each_chunks(env, as_stream(env, rows))) as chunks:
+        for chunk in chunks:
             for row in chunk:
                 env.pace()  # a write that is soft, or that changes nothing, need not wait
                 total = _with_results(env, total, function, row, warnings)

@@ -325,6 +325,7 @@ def index_status(env: Env, table: Table, *names: str) -> list[Any]:
 )
 def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
     """Waits until the indexes can be read."""
+    env.end_state()
     pause_s = FIRST_POLL_S
     while True:
         chosen = _selected_indexes(env, table, names)

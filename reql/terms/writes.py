@@ -17,7 +17,7 @@ from rewinddb.model.errors import (
 )
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.compilation.compiler import Compiler
-from rewinddb.reql.context.atomic import abort_if_atomic
+from rewinddb.reql.context.atomic import abort_if_atomic, all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config, require_table
 from rewinddb.reql.runtime.values import (
@@ -56,7 +56,7 @@ from rewinddb.reql.tables.row_writer import (
     delete_row,
 )
 from rewinddb.reql.tables.single_row_write import change_runner, insert_runner
-from rewinddb.reql.tables.write_isolation import WriteIsolation, cannot_see_own_writes
+from rewinddb.reql.tables.write_input import write_chunks
 from rewinddb.reql.terms.control import spread_args
 from rewinddb.reql.terms.select import make_get_lazy
 
@@ -133,8 +133,8 @@ def insert(env: Env, table: Table, documents: Any, **optargs: Any) -> dict[str, 
         stream = (
             DrainingArrayStream(documents) if _is_disposable(env, documents) else ungrouped_stream(env, documents, 1)
         )
-        with WriteIsolation(env) as before:
-            for rows in before.chunks(stream):
+        with all_or_abort(env):
+            for rows in write_chunks(env, stream):
                 insertion.add_all(rows)
                 insertion.flush()
     return insertion.finish()
@@ -461,13 +461,13 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     _check_hook_use(env, selection.table, optargs)
     writer = writer_for(env, selection.table, durability, stats, use_hook)
     primary_key = selection.table.source.primary_key
-    is_isolated = not determinism & ~CONSTANT_NOW and cannot_see_own_writes(selection.stream)
-    if not determinism & ~CONSTANT_NOW:
+    function_reads = bool(determinism & ~CONSTANT_NOW)
+    if not function_reads:
         selection.stream.terminal_reads = frozenset({primary_key})  # the writer reads each row again
-    with WriteIsolation(env) as before:
-        if determinism & ~CONSTANT_NOW and selection.stream.is_in_memory:
-            before.pin()  # the rows have all been read, but the function may read others
-        for rows in before.chunks(selection.stream, is_isolated):
+        if rule is not delete_row and not isinstance(rule, MergingUpdate):
+            rule = partial(_replace_if_present, rule)
+    with all_or_abort(env):
+        for rows in write_chunks(env, selection.stream, function_reads):
             keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
             _change_rows(env, writer, primary_key, keyed, rule, determinism, stats)
     if env.may_defer_response and env.query.on_last_write is not None:
@@ -516,6 +516,11 @@ def _change_rows(
 
 def _replace_rule(function: Func) -> Any:
     return function.datum
+
+
+def _replace_if_present(rule: Any, old: Any) -> Any:
+    """Skips a row that was deleted after it had been selected, as an update does."""
+    return None if old is None else rule(old)
 
 
 def _update_rule(function: Func) -> Any:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NoReturn
+from weakref import proxy
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
@@ -18,6 +19,7 @@ from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, RowBatch
+from rewinddb.reql.context.data import Holder
 from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.log_snapshot import LogSnapshot
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
@@ -42,13 +44,12 @@ class Conflict(BaseException):
     """The attempt cannot commit and must be repeated. Like `Interrupted`, it passes all handlers of query errors."""
 
 
-class AttemptData:
-    """The part of `Data` that an attempt and its held states have in common."""
+class AttemptRows:
+    """The reads that an attempt and its earlier states have in common."""
 
-    __slots__ = ("catalog", "reservations")
+    __slots__ = ("catalog",)
 
     catalog: Catalog
-    reservations: RowReservations  # its own, since no other query writes to its snapshot
 
     @abstractmethod
     def get(self, table_id: int, key: bytes) -> bytes | None: ...
@@ -86,6 +87,138 @@ class AttemptData:
         rows = (self.peek(table_id, key) for _, key in found)
         return [row for row in rows if row is not None], len(found), _continuation(found, limit)
 
+
+class Attempt(AttemptRows):
+    """An attempt. `durability`, `query` and `job` describe its writes, once it has any."""
+
+    __slots__ = (
+        "__weakref__", "_bytes", "_limits", "_originals", "_writes", "added", "durability", "entries_of",
+        "job", "maybe_yield", "query", "reads", "reservations", "snapshot", "states",
+    )  # fmt: skip
+
+    def __init__(
+        self,
+        catalog: Catalog,
+        snapshot: LogSnapshot,
+        reads: ReadSet,
+        limits: AtomicLimits,
+        entries_of: EntriesOf,
+        maybe_yield: Callable[[], object],
+    ) -> None:
+        self.catalog = catalog
+        self.reservations = RowReservations()  # its own, since no other query writes to its snapshot
+        self.snapshot = snapshot
+        self.reads = reads
+        self.entries_of = entries_of
+        self.maybe_yield = maybe_yield
+        self.durability = "soft"
+        self.query: WritingQuery | None = None
+        self.job: JobEffects | None = None
+        self.added: dict[int, int] = {}  # the change of each table's row count
+        self._limits = limits
+        self._writes: dict[int, Layer] = {}
+        self._originals: dict[RowId, bytes | None] = {}  # the snapshot's version of each written row
+        self._bytes = 0
+        self.states = AttemptStates(self)
+
+    def get(self, table_id: int, key: bytes) -> bytes | None:
+        layer = self._writes.get(table_id)
+        if layer is not None and key in layer.rows:
+            return layer.rows[key]
+        self.reads.add_key(table_id, key)
+        return self.snapshot.get(table_id, key)
+
+    get_pending = get
+    get_pending_many = AttemptRows.get_many
+
+    def peek(self, table_id: int, key: bytes) -> bytes | None:
+        layer = self._writes.get(table_id)
+        return layer.rows[key] if layer is not None and key in layer.rows else self.snapshot.get(table_id, key)
+
+    def scan(self, table_id: int, span: Span) -> list[Pair]:
+        self.reads.tables.add(table_id)  # first, so that a table newer than the snapshot is a conflict, not an error
+        below = partial(self.snapshot.scan, table_id, entries_of=self.entries_of, maybe_yield=self.maybe_yield)
+        layer = self._writes.get(table_id)
+        found = below(span) if layer is None else layer.scan(span, below, self.entries_of, self.maybe_yield)
+        self.reads.add_range(table_id, span.covered_by(found))
+        return found
+
+    def count(self, table_id: int) -> int:
+        self.reads.add_count(table_id)
+        return self.snapshot.count(table_id, self.maybe_yield) + self.added.get(table_id, 0)
+
+    def table_of(self, index_id: int) -> int:
+        if index_id not in self.catalog.index_tables:
+            raise Conflict  # the index was dropped meanwhile
+        return self.catalog.index_tables[index_id]
+
+    def index_ready(self, index_id: int) -> bool:
+        return self.snapshot.pin().index_ready(index_id)
+
+    def index_progress(self, index_id: int) -> float:
+        return self.snapshot.pin().index_progress(index_id)
+
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        """Neither waits nor checks, because the attempt does both when it commits."""
+        if prepare is not None:
+            prepare()
+        return _AttemptBatch(self, table_id, query)
+
+    def write_row(
+        self,
+        table_id: int,
+        key: bytes,
+        old: bytes | None,
+        new: bytes | None,
+        durability: str,
+        query: WritingQuery,
+        is_last: bool,
+    ) -> None:
+        self.buffer(table_id, {key: new}, durability, query)
+
+    def buffer(self, table_id: int, rows: Mapping[bytes, bytes | None], durability: str, query: WritingQuery) -> None:
+        """Keeps writes until the query ends. Raises AtomicAbort beyond the limits."""
+        self.query = query
+        self.states.pin()
+        if durability == "hard":
+            self.durability = durability
+        for key, row in rows.items():
+            self._put(table_id, key, row)
+        if len(self._originals) > self._limits.rows:
+            raise limit_exceeded(f"write {self._limits.rows:,} rows", "atomic_rows")
+        if self._bytes > self._limits.bytes:
+            raise limit_exceeded(f"write {self._limits.bytes:,} bytes", "atomic_bytes")
+
+    def _put(self, table_id: int, key: bytes, row: bytes | None) -> None:
+        old = self.get(table_id, key)
+        layer = self._writes.get(table_id)
+        if layer is None:
+            layer = self._writes[table_id] = Layer({})
+        original = self._originals.setdefault((table_id, key), old)
+        self._bytes += _size(original, row) + (-_size(original, old) if key in layer.rows else len(key))
+        if old is None or row is None:
+            self.added[table_id] = self.added.get(table_id, 0) + (old is None) - (row is None)
+        for held in self.states.earlier.values():
+            held.preserve(table_id, key, old)
+        layer.put(key, row)
+
+    def has_written(self, row: RowId) -> bool:
+        return row in self._originals
+
+    def net_effects(self) -> tuple[list[Effect], int]:
+        """Returns one effect for each changed row, and the number of new rows.
+
+        New rows come first, since the log records only their number. Otherwise the order is that of writing.
+        """
+        new: list[Effect] = []
+        others: list[Effect] = []
+        for (table_id, key), original in self._originals.items():
+            row = self._writes[table_id].rows[key]
+            if row != original:
+                effect = (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row)
+                (new if original is None else others).append(effect)
+        return new + others, len(new)
+
     def prepare_read(self, read_mode: str) -> None:
         """Does nothing: the end of the log has all acknowledged writes, and leadership is confirmed at the end."""
 
@@ -121,143 +254,7 @@ class AttemptData:
         self.reject()
 
     # The compiler refuses the terms that need these.
-    change_catalog = require_feature = run_atomically = sync = view = reject
-
-
-class Attempt(AttemptData):
-    """An attempt. `durability`, `query` and `job` describe its writes, once it has any."""
-
-    __slots__ = (
-        "_bytes", "_holds", "_limits", "_originals", "_writes", "added", "durability", "entries_of",
-        "job", "maybe_yield", "query", "reads", "snapshot",
-    )  # fmt: skip
-
-    def __init__(
-        self,
-        catalog: Catalog,
-        snapshot: LogSnapshot,
-        reads: ReadSet,
-        limits: AtomicLimits,
-        entries_of: EntriesOf,
-        maybe_yield: Callable[[], object],
-    ) -> None:
-        self.catalog = catalog
-        self.reservations = RowReservations()
-        self.snapshot = snapshot
-        self.reads = reads
-        self.entries_of = entries_of
-        self.maybe_yield = maybe_yield
-        self.durability = "soft"
-        self.query: WritingQuery | None = None
-        self.job: JobEffects | None = None
-        self.added: dict[int, int] = {}  # the change of each table's row count
-        self._limits = limits
-        self._writes: dict[int, Layer] = {}
-        self._originals: dict[RowId, bytes | None] = {}  # the snapshot's version of each written row
-        self._bytes = 0
-        self._holds: list[HeldAttempt] = []
-
-    def get(self, table_id: int, key: bytes) -> bytes | None:
-        layer = self._writes.get(table_id)
-        if layer is not None and key in layer.rows:
-            return layer.rows[key]
-        self.reads.add_key(table_id, key)
-        return self.snapshot.get(table_id, key)
-
-    get_pending = get
-    get_pending_many = AttemptData.get_many
-
-    def peek(self, table_id: int, key: bytes) -> bytes | None:
-        layer = self._writes.get(table_id)
-        return layer.rows[key] if layer is not None and key in layer.rows else self.snapshot.get(table_id, key)
-
-    def scan(self, table_id: int, span: Span) -> list[Pair]:
-        self.reads.tables.add(table_id)  # first, so that a table newer than the snapshot is a conflict, not an error
-        below = partial(self.snapshot.scan, table_id, entries_of=self.entries_of, maybe_yield=self.maybe_yield)
-        layer = self._writes.get(table_id)
-        found = below(span) if layer is None else layer.scan(span, below, self.entries_of, self.maybe_yield)
-        self.reads.add_range(table_id, span.covered_by(found))
-        return found
-
-    def count(self, table_id: int) -> int:
-        self.reads.add_count(table_id)
-        return self.snapshot.count(table_id, self.maybe_yield) + self.added.get(table_id, 0)
-
-    def table_of(self, index_id: int) -> int:
-        if index_id not in self.catalog.index_tables:
-            raise Conflict  # the index was dropped meanwhile
-        return self.catalog.index_tables[index_id]
-
-    def index_ready(self, index_id: int) -> bool:
-        return self.snapshot.pin().index_ready(index_id)
-
-    def index_progress(self, index_id: int) -> float:
-        return self.snapshot.pin().index_progress(index_id)
-
-    def hold(self) -> HeldAttempt:
-        """Returns data whose reads do not show the writes from now on."""
-        self._holds.append(held := HeldAttempt(self, self._holds.remove))
-        return held
-
-    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
-        """Neither waits nor checks, because the attempt does both when it commits."""
-        if prepare is not None:
-            prepare()
-        return _AttemptBatch(self, table_id, query)
-
-    def write_row(
-        self,
-        table_id: int,
-        key: bytes,
-        old: bytes | None,
-        new: bytes | None,
-        durability: str,
-        query: WritingQuery,
-        is_last: bool,
-    ) -> None:
-        self.buffer(table_id, {key: new}, durability, query)
-
-    def buffer(self, table_id: int, rows: Mapping[bytes, bytes | None], durability: str, query: WritingQuery) -> None:
-        """Keeps writes until the query ends. Raises AtomicAbort beyond the limits."""
-        self.query = query
-        if durability == "hard":
-            self.durability = durability
-        for key, row in rows.items():
-            self._put(table_id, key, row)
-        if len(self._originals) > self._limits.rows:
-            raise limit_exceeded(f"write {self._limits.rows:,} rows", "atomic_rows")
-        if self._bytes > self._limits.bytes:
-            raise limit_exceeded(f"write {self._limits.bytes:,} bytes", "atomic_bytes")
-
-    def _put(self, table_id: int, key: bytes, row: bytes | None) -> None:
-        old = self.get(table_id, key)
-        layer = self._writes.get(table_id)
-        if layer is None:
-            layer = self._writes[table_id] = Layer({})
-        original = self._originals.setdefault((table_id, key), old)
-        self._bytes += _size(original, row) + (-_size(original, old) if key in layer.rows else len(key))
-        if old is None or row is None:
-            self.added[table_id] = self.added.get(table_id, 0) + (old is None) - (row is None)
-        for held in self._holds:
-            held.preserve(table_id, key, old)
-        layer.put(key, row)
-
-    def has_written(self, row: RowId) -> bool:
-        return row in self._originals
-
-    def net_effects(self) -> tuple[list[Effect], int]:
-        """Returns one effect for each changed row, and the number of new rows.
-
-        New rows come first, since the log records only their number. Otherwise the order is that of writing.
-        """
-        new: list[Effect] = []
-        others: list[Effect] = []
-        for (table_id, key), original in self._originals.items():
-            row = self._writes[table_id].rows[key]
-            if row != original:
-                effect = (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row)
-                (new if original is None else others).append(effect)
-        return new + others, len(new)
+    change_catalog = require_feature = run_atomically = sync = reject
 
 
 class _AttemptBatch(RowBatch):
@@ -278,28 +275,38 @@ class _AttemptBatch(RowBatch):
         self.commit(durability)
 
 
-class HeldAttempt(AttemptData):
-    """An attempt as of one instant: its current state, under the earlier versions of the rows written since.
+class AttemptStates:
+    """The `ReadStates` of an attempt, whose state only its own writes change."""
 
-    Writes still see and change the current state.
-    """
+    def __init__(self, attempt: Attempt) -> None:
+        self.earlier: dict[Holder, EarlierAttempt] = {}
+        self._attempt = proxy(attempt)
+        self._unpinned: set[Holder] = set()
 
-    __slots__ = (
-        "_added", "_attempt", "_earlier", "_on_close", "get_pending", "get_pending_many", "hold", "index_progress",
-        "index_ready", "write_row", "writing",
-    )  # fmt: skip
+    def hold(self, holder: Holder, log_index: int = 0) -> None:
+        self._unpinned.add(holder)
 
-    def __init__(self, attempt: Attempt, on_close: Callable[[HeldAttempt], None]) -> None:
-        self.catalog, self.reservations = attempt.catalog, attempt.reservations
+    def release(self, holder: Holder) -> None:
+        self._unpinned.discard(holder)
+        self.earlier.pop(holder, None)
+
+    def pin(self) -> None:
+        while self._unpinned:
+            holder = self._unpinned.pop()
+            self.earlier[holder] = rows = EarlierAttempt(self._attempt)
+            holder.read_from(rows)
+
+
+class EarlierAttempt(AttemptRows):
+    """An attempt as of one instant: its current state, under the earlier versions of the rows written since."""
+
+    __slots__ = ("_added", "_attempt", "_earlier", "index_progress", "index_ready")
+
+    def __init__(self, attempt: Attempt) -> None:
+        self.catalog = attempt.catalog
         self._attempt = attempt
-        self._on_close = on_close
         self._added = dict(attempt.added)
         self._earlier: dict[int, Layer] = {}
-        self.get_pending = attempt.get
-        self.get_pending_many = attempt.get_many
-        self.writing = attempt.writing
-        self.write_row = attempt.write_row
-        self.hold: Callable[[], HeldAttempt] = attempt.hold
         self.index_ready = attempt.index_ready
         self.index_progress = attempt.index_progress
 
@@ -308,9 +315,6 @@ class HeldAttempt(AttemptData):
         layer = self._earlier.get(table_id) or self._earlier.setdefault(table_id, Layer({}))
         if key not in layer.rows:
             layer.put(key, row)
-
-    def close(self) -> None:
-        self._on_close(self)
 
     def get(self, table_id: int, key: bytes) -> bytes | None:
         layer = self._earlier.get(table_id)

@@ -2,7 +2,8 @@
 
 No other module asks the file system for free space, or compares it with a threshold of its own. From the top:
 
-    `warning`       the issue `disk_low` appears, and the kept tables of routine drops are released
+    `warning`       the issue `disk_low` appears, the kept tables of routine drops are released, and idle cursors
+                    lose the replaced files that they keep
     `history`       the history is deleted from its oldest end
     `nearly_full`   no history is left. Branches stop, the leader steps down, and the kept tables of accidents go
     `margin`        jobs and other maintenance stop
@@ -38,6 +39,7 @@ MAX_NEARLY_FULL_BYTES: Final = 256 << 20
 MAX_RESERVED_BYTES: Final = 64 << 20
 MIN_INODES: Final = 16  # a failed flush or checkpoint deletes its files again
 SMALL_JOB_DIVISOR: Final = 8  # a job may always use 1/N of the free space, so that small repairs work on a full disk
+CURSOR_DIVISOR: Final = 8  # cursors may always keep 1/N of the free space above `nearly_full`
 DELETION_S: Final = 5.0  # a deleted file may lose its name this long before its space is free
 DISK_LOW: Final = "disk_low"
 
@@ -111,6 +113,11 @@ class Space(NamedTuple):
         """What the retained log may take: half of the space that would be free without it."""
         return (self.free_bytes + present_bytes) // 2
 
+    def cursor_bytes(self, present_bytes: int) -> int:
+        """What the replaced files that only queries keep may take. A disk that is always low still allows some."""
+        without = self.plus(present_bytes)
+        return max(without.above(self.levels.warning), without.above(self.levels.nearly_full) // CURSOR_DIVISOR)
+
     def history_bytes(self, present_bytes: int) -> int:
         """What the history may take, whatever its share. It is negative below `nearly_full`.
 
@@ -159,6 +166,7 @@ class Disk:
         usage: What takes the space. Each component enters its own part.
         is_freeing: The space of a dropped table is about to be freed.
         has_released: A kept table is gone, and nothing has begun to free its space.
+        release_cursors: Frees the files that idle cursors may no longer keep.
     """
 
     def __init__(
@@ -167,6 +175,7 @@ class Disk:
         self.path = path
         self.usage = DiskUsage()
         self.is_freeing = self.has_released = False
+        self.release_cursors: Callable[[Space], None] = lambda space: None
         self._measure_disk = measure
         self._seconds = seconds
         self._scratch: deque[tuple[float, int]] = deque()  # the recent measurements, as (time, bytes)
@@ -182,6 +191,7 @@ class Disk:
             self._is_low, self._nearly_full_s = False, None
             return real
         usage.scratch_bytes = self._recent_scratch_bytes(now_s := self._seconds())
+        self.release_cursors(real.plus(usage.scratch_bytes))
         real = max(real, self._measure_disk(self.path))  # a job may have ended while they were listed
         usage.free_bytes, space = real.free_bytes, real.plus(usage.scratch_bytes)
         was_low, self._is_low = self._is_low, space.free_bytes < levels.warning

@@ -7,8 +7,9 @@ from typing import Any, Protocol
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.responses import DoneCallback
+from rewinddb.storage.read_states import ReadStates
 
 
 class ReplicatedLog(Protocol):
@@ -52,6 +53,8 @@ class LiveRows(RowReader, Protocol):
 
     replaced: Callable[[int, int], tuple[int, dict[tuple[int, bytes], list[bytes]]]]
 
+    @property
+    def states(self) -> ReadStates[Any]: ...
     def view(self) -> LocalSnapshotRows: ...
 
 

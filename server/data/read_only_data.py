@@ -6,7 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
-from rewinddb.reql.context.env import HeldData, RetainedLog
+from rewinddb.reql.context.data import ReadStates, RetainedLog
+from rewinddb.reql.context.read_state import UNCHANGING
 from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 
@@ -16,6 +17,7 @@ class ReadOnlyData(ABC):
 
     newest_soft: Final = (0, 0)
     reservations: Final = RowReservations()  # a write is rejected before it reserves a row
+    states: ReadStates = UNCHANGING
 
     def __init__(self, rows: LiveRows | SnapshotRows) -> None:
         self.get = rows.get
@@ -63,9 +65,6 @@ class ReadOnlyData(ABC):
         self.reject()
 
     def sync(self, table_id: int) -> None:
-        self.reject()
-
-    def hold(self) -> HeldData:
         self.reject()
 
     writing = write_row = change_catalog = require_feature = run_atomically = reject

@@ -28,8 +28,7 @@ from rewinddb.model.provenance import with_provenance_effects
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
-from rewinddb.reql.context.env import CatalogChange, Data, RetainedLog
-from rewinddb.reql.context.forwarding_data import ForwardingData
+from rewinddb.reql.context.data import CatalogChange, Data, RetainedLog
 from rewinddb.reql.context.historical_permissions import with_permission_effects
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.admission import WriteAdmission
@@ -53,29 +52,6 @@ T = TypeVar("T")
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
 NORMAL_ENTRY: Final = 0  # consensus.messages.EntryKind.NORMAL
-
-
-class SnapshotReadData(ForwardingData):
-    """A `Data` implementation that reads rows from a snapshot and delegates everything else to the live data.
-
-    It serves queries that write while they read, whose scans would otherwise see their own writes and might never end.
-    """
-
-    def __init__(self, live: Data, rows: SnapshotRows) -> None:
-        super().__init__(live)
-        self.get = rows.get
-        self.get_many = rows.get_many
-        self.scan_rows = rows.scan_rows
-        self.scan_index_chunk = rows.scan_index_chunk
-        self.scan_index_rows = rows.scan_index_rows
-        self.count = rows.count
-        self.index_ready = rows.index_ready
-        self.index_progress = rows.index_progress
-        self.close = rows.close
-        # A snapshot is always readable.
-        self.prepare_read = lambda read_mode: None
-        self.prepare_get = lambda read_mode, table_id, key: True
-        self.can_read = lambda log_index: True
 
 
 class Replica:
@@ -145,7 +121,7 @@ class Replica:
             submit=self._submit,
             submit_alone=self._submit_alone,
         )
-        self.unique_builds = UniqueBuilds(self, fibers)
+        self.unique_builds = UniqueBuilds(self, rows, fibers)
         self.finish_unique = self.unique_builds.finish
         self.admin = self
         self.retained: RetainedLog = self
@@ -164,6 +140,7 @@ class Replica:
         self.index_ready = rows.index_ready
         self.index_progress = rows.index_progress
         self.replaced = rows.replaced
+        self.states = rows.states
         self.get_pending = pending.get
         self.get_pending_many = pending.get_many
         self.writing = gate.writing
@@ -218,14 +195,13 @@ class Replica:
             return True
         if self.newest_soft[0] <= self._log.applied_index:
             return True
-        staged_at = self._pending.staged_at(table_id, key)
+        if 0 < (staged_at := self._pending.staged_at(table_id, key)) < self.newest_soft[0]:
+            self._wait_for_soft_writes(staged_at)
+            staged_at = self._pending.staged_at(table_id, key)
         if not staged_at:
-            return False
-        if staged_at >= self.newest_soft[0]:
-            self._wait_for_soft_writes()
-            return True
-        self._wait_for_soft_writes(staged_at)
-        return self.leadership.newest_soft[0] <= self._log.applied_index
+            return self.leadership.newest_soft[0] <= self._log.applied_index
+        self._wait_for_soft_writes()
+        return True
 
     def can_write(self) -> bool:
         """Whether a write would currently be accepted. It may still be rejected when it is unpacked."""
@@ -567,10 +543,6 @@ class Replica:
         """A snapshot of the applied state, which the caller must close."""
         return self._rows.view()
 
-    def hold(self) -> SnapshotReadData:
-        """Data access with snapshot reads, for a query that writes while it reads."""
-        return SnapshotReadData(self, self._rows.view())
-
     def sync(self, table_id: int) -> None:
         """Waits until all proposals are on disk and applied. All tables share one log, so `table_id` is ignored."""
         self._close_batch()
@@ -604,6 +576,7 @@ class Replica:
         """Discards the term's state and its pending writes. Call when leadership is lost."""
         lost, self.leadership = self.leadership, Leadership()
         self._pending.drop()
+        self.states.fail_future()
         if lost.batch is not None:
             self._refuse(lost.batch, not_leader_error())
         for notify in list(lost.on_end):
@@ -618,5 +591,6 @@ class Replica:
         try:
             self._wait_until_applied(soft if up_to is None else (up_to, soft[1]))
         except LeadershipLost:
+            self.states.fail_future()
             if self.newest_soft == soft:  # the wait was given up within the term, as on a full disk
                 self.leadership.newest_soft = NOTHING_PROPOSED

@@ -19,7 +19,7 @@ from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_schema import RowSchema, compile_schema
-from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
 from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.data.attempt import Attempt

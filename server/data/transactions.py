@@ -28,7 +28,7 @@ from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, Subscribe
-from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded

@@ -34,8 +34,9 @@ from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context import waiting
-from rewinddb.reql.context.env import Data, RowReader
+from rewinddb.reql.context.data import Data, RowReader
 from rewinddb.reql.context.row_check import shown_key
+from rewinddb.server.data.ports import LiveRows
 
 log = logging.getLogger("rewinddb.server")
 
@@ -48,7 +49,8 @@ RESUME_QUERY: Final = "completion of a unique index"  # the query text in the lo
 class UniqueBuilds:
     """The builds of one server. `fibers` is the fiber pool."""
 
-    def __init__(self, data: Data, fibers: Any) -> None:
+    def __init__(self, data: Data, rows: LiveRows, fibers: Any) -> None:
+        self._rows = rows
         self._data = data
         self._fibers = fibers
         self._running: Counter[int] = Counter()  # by index ID
@@ -68,7 +70,7 @@ class UniqueBuilds:
                 self._request(table_id, index_id, request)
             data.change_catalog(partial(self._advance, table_id, request, "checking"), query)
             data.confirm()
-            with closing(data.view()) as view:
+            with closing(self._rows.view()) as view:
                 examples = find_duplicates(view, index_id, self._fibers.maybe_yield)
             if examples:
                 name = data.change_catalog(partial(self._withdraw, table_id, request), query)

@@ -7,7 +7,6 @@ deleting the row releases it. A view pins memory and files, so their number is l
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from copy import copy
 from typing import Any, Final, ParamSpec, TypeVar
 
 from rewinddb.model.catalog import Catalog
@@ -76,15 +75,6 @@ class ViewData(ReadOnlyData):
 
     def sync(self, table_id: int) -> None:
         """Does nothing: a snapshot has nothing to sync."""
-
-    def hold(self) -> ViewData:
-        """Returns the same snapshot. Closing the result leaves it open, since other queries share it."""
-        held = copy(self)
-        held.close = lambda: None
-        return held
-
-    def view(self) -> ViewData:
-        raise self.unsupported_error()
 
     def unsupported_error(self) -> ReqlOpFailedError:
         return ReqlOpFailedError(

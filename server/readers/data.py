@@ -13,7 +13,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import NotLeader
 from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.server.data.ports import LiveRows, SnapshotRows
+from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
 from rewinddb.server.readers.log_follower import LogFollower
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, SOFT, TERMS_VERSION
@@ -55,7 +55,7 @@ class ReaderData(ReadOnlyData):
         self._on_log_gap = on_log_gap
         self._rows = rows
         self.catalog: Catalog = rows.catalog
-        self.view: Callable[[], SnapshotRows] = rows.view
+        self.states = rows.states
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
         self._unreadable_after, self._unreadable_since_s = -1, 0.0
 
@@ -100,6 +100,17 @@ class ReaderData(ReadOnlyData):
                 break
             fibers.sleep(POLL_INTERVAL_S)
         raise forward_to_server("this reader is behind")
+
+    def wait_for_entry(self, log_index: int) -> None:
+        """Applies the log up to an entry and no further, unless that takes too long."""
+        fibers = self._fibers
+        until_s = fibers.seconds() + MAX_CATCH_UP_S
+        while (before := self.applied_index) < log_index and not self.is_behind and fibers.seconds() < until_s:
+            self.follow(log_index)
+            if self.applied_index == before:
+                fibers.sleep(POLL_INTERVAL_S)
+            else:
+                fibers.maybe_yield()
 
     def _is_caught_up(self) -> bool:
         applied = self._slots[APPLIED]

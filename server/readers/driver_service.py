@@ -27,11 +27,11 @@ from rewinddb.proxy.delegated_login import NO_AUTH_SERVERS, AuthServers
 from rewinddb.proxy.fibers import Fiber, FiberPool, Timers
 from rewinddb.proxy.forward import Forwarder
 from rewinddb.proxy.logins import CatalogConfirmation, Logins
+from rewinddb.proxy.memory_relief import PinnedStates
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MemoryUsage, QueryGuard
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.context.permissions import affects_permissions
 from rewinddb.reql.context.responses import ClientQueue, Evaluator
-from rewinddb.reql.execution.evaluator import IDLE_CURSORS
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.reql.syntax.large_trees import free_nodes
 from rewinddb.server.data.world import QueryDefaults
@@ -156,7 +156,11 @@ class DriverService:
             self.clients.timers.callLater(0.001, self._free_large_queries)
 
     def guard_queries(
-        self, memory: MemoryUsage, on_long_step: Callable[[Any], object], has_written: Callable[[Fiber], bool]
+        self,
+        memory: MemoryUsage,
+        states: PinnedStates,
+        on_long_step: Callable[[Any], object],
+        has_written: Callable[[Fiber], bool],
     ) -> None:
         """Starts the watchdog that aborts queries which use too much memory or never yield."""
         name = partial(describe_work_item, self.clients)
@@ -168,12 +172,13 @@ class DriverService:
             has_written=has_written,
             release_memory=release_free_memory,
             queues=self._queues,
+            states=states,
         )
         start_cpu_timer(CHECK_INTERVAL_S, guard.check)
 
     def _queues(self) -> list[ClientQueue]:
         connections = [one for one in self.clients.connections.values() if isinstance(one, Connection)]
-        return [*self._feeds.queues(), *IDLE_CURSORS, *connections]
+        return [*self._feeds.queues(), *connections]
 
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""

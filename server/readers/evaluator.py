@@ -63,9 +63,8 @@ class ReaderEvaluator(ScanningEvaluator):
         with self.scanning():
             return super().run_part(part, fibers)
 
-    def prepare_part(self, body: bytes) -> None:
-        if not self._data.can_read():
-            self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
+    def catch_up(self, log_index: int) -> None:
+        self._data.wait_for_entry(log_index)
 
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """See `reql.context.responses.Evaluator`."""
@@ -76,7 +75,8 @@ class ReaderEvaluator(ScanningEvaluator):
     def start(self, body: bytes, context: QueryContext) -> Response | DeferredResponse:
         if root_needs_server(body):
             raise forward_to_server()
-        self.prepare_part(body)
+        if not self._data.can_read():
+            self._data.prepare_read("outdated" if accepts_outdated(body) else "single")
         answer = super().start(body, context)
         self._wait_for_watch_ack()
         return answer

@@ -81,7 +81,7 @@ class LogFollower:
         while not is_gap and self.applied_index < engine.applied_index:
             self._follow(engine.applied_index)
         self._replay_buffer = None
-        old = machine.switch(engine, state)
+        old = machine.switch(engine, state, keeps_views=True)
         listeners = machine.on_changes, machine.on_catalog
         machine.on_changes = machine.on_catalog = None
         try:

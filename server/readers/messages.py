@@ -108,6 +108,7 @@ class ScanPartRequest(msgspec.Struct, frozen=True, array_like=True):
     scan_id: tuple[int, int]
     before: int
     keys: Range
+    log_index: int  # of the state that the query reads
 
 
 class ScanPartResult(msgspec.Struct, frozen=True, array_like=True):

@@ -1,8 +1,8 @@
 """Parallel scans: splits a query's long scan by key range across processes and merges the results.
 
-Invariant: the consuming term merges the parts in key order. If a part fails for any reason other than being declined,
-the term scans that part and everything after it locally. Results, errors and limits are therefore those of a sequential
-scan.
+Invariant: all parts read the query's state (`part_states`), and the consuming term merges them in key order. If a part
+fails for any reason other than being declined, the term scans that part and everything after it locally. Results,
+errors and limits are therefore those of a sequential scan.
 
 Neither the duration of a scan nor the number of rows in a range is known in advance. A term therefore starts alone, and
 the remainder is split only after a few milliseconds. Each part has a time limit, after which the rest of its range is
@@ -97,6 +97,7 @@ class ScanSplitter:
         "is_long",
         "now_s",
     )  # fmt: skip
+    log_index = 0
 
     def __init__(self, body: bytes, user: str, process: ScanHost) -> None:
         self.now_s: float | None = None
@@ -145,7 +146,8 @@ class ScanSplitter:
         rest = scan.rest
         peers = process.peers() if self._may_divide else ()
         if peers and reading.part(env) is not None and process.is_divisible(self._body):
-            whole = ScanPartRequest(self._body, self._user, env.now_s(), scan.scan_id, self._stream_number, rest)
+            number, log_index = self._stream_number, env.prepare_rows().log_index
+            whole = ScanPartRequest(self._body, self._user, env.now_s(), scan.scan_id, number, rest, log_index)
             scan.restrict(*ParallelScan(env, stream, reading, whole, peers, process).run())
             if scan.rest is None or reading.is_full:
                 return

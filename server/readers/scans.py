@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -26,6 +27,7 @@ from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.reql.syntax.registry import NEVER, TERMS
 from rewinddb.server.readers.messages import READER, ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import PART_S, ScanSplitter, ScanWorker
+from rewinddb.server.readers.part_states import PartStates
 from rewinddb.server.readers.query_routing import needs_server
 from rewinddb.server.readers.reader_handle import ReaderHandle
 
@@ -62,6 +64,7 @@ class ScanningEvaluator(ReqlEvaluator):
         on_long_scan: Callable[[int], object] = lambda connection_id: None,
     ) -> None:
         super().__init__(world)
+        self._part_states = PartStates(world.data)
         self.peers = peers
         self.point_read_count = point_read_count
         self.scanning = scanning
@@ -87,12 +90,12 @@ class ScanningEvaluator(ReqlEvaluator):
             if split.is_long:
                 self.on_long_scan(context.connection_id)
 
-    def prepare_part(self, body: bytes) -> None:
-        """Waits until the local state is recent enough to run a part of the query."""
+    def catch_up(self, log_index: int) -> None:
+        """Applies the log up to an entry that the server has applied, if it can."""
 
     def run_part(self, part: ScanPartRequest, fibers: Any) -> ScanPartResult:
         """Runs a part of a scan for up to PART_S of CPU time, or until a point read arrives."""
-        self.prepare_part(part.body)
+        self._part_states.keep(part.log_index, fibers.timers, partial(self.catch_up, part.log_index))
         cpu_time_s, point_read_count = self.cpu_time_s, self.point_read_count
         until_s, before = cpu_time_s() + PART_S, point_read_count()
         has_begun = False
@@ -102,7 +105,7 @@ class ScanningEvaluator(ReqlEvaluator):
             was_begun, has_begun = has_begun, True
             return was_begun and (cpu_time_s() >= until_s or point_read_count() != before)
 
-        scan = PartScan(part.scan_id, part.keys, part.before, part.now_s, ends)
+        scan = PartScan(part.scan_id, part.keys, part.before, part.now_s, part.log_index, ends)
         try:
             self.run(part.body, QueryContext(part.user, ("", 0), 0, fibers), scan)
         except PartDone as done:

@@ -208,11 +208,11 @@ class ReaderSupervisor:
         """Called when the server has a new engine with the same rows, so that the readers' copies are still valid."""
         if self.read_load is None:
             self._shrink_cache()
-        self.renew_checkpoints()
+        self.renew_checkpoints(is_purge=False)
 
-    def renew_checkpoints(self) -> None:
+    def renew_checkpoints(self, is_purge: bool = True) -> None:
         """Makes the readers switch to new checkpoints, which keeps their connections open."""
-        self.running.broadcast(MessageKind.RENEW_CHECKPOINT, None)
+        self.running.broadcast(MessageKind.RENEW_CHECKPOINT, is_purge)
 
     def reopen(self) -> None:
         """Makes the readers reopen their log files and reload certificates."""

@@ -15,6 +15,10 @@ from rewinddb.model.errors import ReqlError, ReqlOpIndeterminateError, ReqlResou
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, QueryGuard
 from rewinddb.reql.execution import evaluator
+from rewinddb.storage.machine import Machine
+from tests.memory_engine import MemoryEngine
+
+NO_STATES = Machine(MemoryEngine()).store.states
 
 
 class Memory:
@@ -299,7 +303,9 @@ def test_largest_queue_overflows_before_a_smaller_query_is_aborted(
     memory = bench.memory
     queues = [Queue(memory, share) for share in shares]
     memory.used = int(memory.max_bytes * (1.01 - query_share))
-    bench.guard = QueryGuard(bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues)
+    bench.guard = QueryGuard(
+        bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues, states=NO_STATES
+    )
 
     def work() -> None:
         memory.used += int(memory.max_bytes * query_share)
@@ -319,7 +325,9 @@ def test_short_query_is_not_aborted_for_the_cursors_before_it(bench: Bench, quer
     memory = bench.memory
     memory.max_bytes = 300_000_000
     queues = [Queue(memory, 0.02) for _ in range(50)]
-    bench.guard = QueryGuard(bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues)
+    bench.guard = QueryGuard(
+        bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues, states=NO_STATES
+    )
     queues += [Queue(memory, 0.02) for _ in range(4)]  # since the last signal
 
     def work() -> None:

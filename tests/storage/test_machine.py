@@ -306,7 +306,7 @@ def test_many_small_entries_are_written_in_parts(log: AppliedLog, monkeypatch: p
 
 def test_large_entry_yields_between_steps(log: AppliedLog) -> None:
     yields = list[int]()
-    log.machine.between_steps = lambda: yields.append(log.machine.store.count(1))
+    log.machine.between_steps = lambda: yields.append(len(stored_rows(log.machine, 1)))
     log.add(*(put(1, b"%04d" % n, id=n) for n in range(3000)))
     assert len(yields) >= 7 and yields[0] == 0 and yields == sorted(yields)
     assert all(after - before <= 1000 for before, after in pairwise([*yields, 3000]))

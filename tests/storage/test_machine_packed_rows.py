@@ -170,7 +170,7 @@ def test_checkpoint_never_sees_partial_entry(tmp_path: Path, monkeypatch: pytest
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
     entries = [(2, encode([packed(1, rows_of(0, MANY))], 1))]
-    while not machine.store.count(1):
+    while not stored_rows(machine, 1):
         with pytest.raises(Unfinished):
             machine.apply(entries)
     with ThreadPoolExecutor(1) as other:
@@ -192,7 +192,7 @@ def test_engine_switch_during_partial_entry(tmp_path: Path) -> None:
     machine = Machine(RocksEngine(tmp_path / "db", SMALL), index_function, ExpiredClock())
     AppliedLog(machine).add(NEW_DATABASE, new_table(1))
     machine.time_slice_s = 0.5
-    while not machine.store.count(1):
+    while not stored_rows(machine, 1):
         with pytest.raises(Unfinished):
             machine.apply([(2, encode([packed(1, rows_of(0, MANY))], 1))])
     assert machine.has_partial_entry

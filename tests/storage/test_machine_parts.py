@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 
@@ -27,6 +27,7 @@ Tables = dict[int, dict[bytes, bytes]]
 @pytest.fixture(autouse=True)
 def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine_module, "PART_ROWS", 4)
+    monkeypatch.setattr(machine_module, "UNDIVIDED_EFFECTS", 2)
 
 
 class Watched(MemoryEngine):
@@ -138,6 +139,13 @@ def test_parts_survive_stalls_crashes_and_checkpoints(seed: int) -> None:
         with suppress(Overloaded):
             machine.apply(entries[:given])
             assert tables_of(machine) == model.states[min(given, len(entries))] and not engine.holds
+        with closing(machine.store.view()) as view:
+            for store in (machine.store, view):
+                expected = model.states[store.applied_index]
+                for table_id in expected.keys() & store.catalog.tables.keys():
+                    assert dict(store.scan(table_id)) == expected[table_id]
+                    assert store.get_many(table_id, KEYS) == list(map(expected[table_id].get, KEYS))
+                    assert store.count(table_id) == len(expected[table_id])
     assert results == model.results
     assert [machine.store.replaced(table_id, 1) for table_id in TABLES] == [
         (1, rows) for rows in model.replaced.values()
@@ -230,8 +238,8 @@ def test_packed_rows_are_time_sliced_and_small_entries_are_not() -> None:
     while machine.applied_index < 2:
         with suppress(Unfinished):
             machine.apply([(2, encode([packed(1, KEYS)], 0))])
-        counts.append(machine.store.count(1))
-    assert counts == [0, 12, 24, 24], "unpacking takes its own time slice"
+        counts.append((len(stored_rows(machine, 1)), machine.store.count(1)))
+    assert counts == [(0, 0), (12, 0), (24, 0), (24, 24)], "unpacking takes its own time slice"
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -276,7 +284,7 @@ def test_large_entry_is_time_sliced_and_invisible_until_it_is_complete(
 def test_close_during_partial_entry_unblocks_checkpoints() -> None:
     log, engine = with_table()
     log.machine.time_slice_s = 0.0
-    while not log.machine.store.count(1):
+    while not stored_rows(log.machine, 1):
         with pytest.raises(Unfinished):
             log.machine.apply([(2, encode([packed(1, KEYS)], 0))])
     assert engine.holds == 1

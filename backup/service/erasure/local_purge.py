@@ -24,6 +24,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.cursor_files import PURGE_GRACE_S, release_for_purge
 from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.background_task import BackgroundTask
@@ -113,6 +114,7 @@ class LocalPurge:
         engine = server.machine.engine
         assert isinstance(engine, RocksEngine)
         await self._rewrite(engine)
+        files_version, until_s = engine.files_version, server.launcher.seconds() + PURGE_GRACE_S
         rewritten_ns = await in_thread(_file_time_ns, server.directory.path)
         current = await in_thread(engine.file_inodes)
         server.machine.replaced.restart(server.machine.applied_index + 1)
@@ -133,6 +135,8 @@ class LocalPurge:
             if not (old := await in_thread(_first_old_file, server.directory.path, rewritten_ns, current)):
                 return
             self.phase = f"waiting for a query, backup or snapshot that still reads {old}"
+            if server.launcher.seconds() >= until_s:
+                release_for_purge(server.machine.store.states, files_version)
             await self._context.sleeper.sleep(POLL_S)
 
     async def _rewrite(self, engine: RocksEngine) -> None:
@@ -182,6 +186,7 @@ class LocalPurge:
         self._require_sound_rows()
         await self._ports.checkpoints.restart_history(sleep, takes_checkpoint=False)
         self._ports.unlink_copies()
+        release_for_purge(server.machine.store.states, server.machine.engine.files_version)
         await sleep(RETRY_S)
         return True
 

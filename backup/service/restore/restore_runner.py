@@ -72,7 +72,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import scratch_databases
 from rewinddb.operating_system.os_calls import remove_tree
-from rewinddb.reql.context.env import RowReader
+from rewinddb.reql.context.data import RowReader
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Event, Progress

@@ -43,7 +43,7 @@ from rewinddb.model.table_definition import (
     pause_effects,
     paused_notice,
 )
-from rewinddb.reql.context.env import CatalogChange, Data
+from rewinddb.reql.context.data import CatalogChange, Data
 from rewinddb.reql.context.historical_permissions import HistoricalTable
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation, shown_key

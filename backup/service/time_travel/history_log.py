@@ -21,7 +21,7 @@ from rewinddb.model.effect import decode_stored, encode
 from rewinddb.model.effect_types import CreateTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.context.env import RetainedLog
+from rewinddb.reql.context.data import RetainedLog
 from rewinddb.reql.feeds.positions import refusal
 
 BATCH_BYTES: Final = 1 << 20

@@ -24,7 +24,7 @@ from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.origin import SERVER_USER
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.reql.context.env import RetainedLog
+from rewinddb.reql.context.data import RetainedLog
 from rewinddb.reql.feeds.positions import refusal
 
 IDLE_TICKS: Final = 600  # seconds without a read after which the file is deleted

@@ -22,7 +22,7 @@ from rewinddb.model.errors import Overloaded, ReqlResourceLimitError
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
-from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 

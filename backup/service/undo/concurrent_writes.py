@@ -16,7 +16,7 @@ import msgspec
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
-from rewinddb.reql.context.env import RetainedLog
+from rewinddb.reql.context.data import RetainedLog
 from rewinddb.server.jobs.scratch import require_more_room
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields

@@ -38,7 +38,7 @@ from rewinddb.model.provenance import Source
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped
-from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation
 from rewinddb.reql.context.waiting import pause

@@ -1,7 +1,7 @@
 """Test steps for docs/atomic-queries.md."""
 
-# %% Atomic queries (transactions): after block 3
-assert guide.result == 30
+# %% Atomic queries (transactions): after block 2
+assert accounts.sum("balance").run(conn) == 30
 assert accounts.get("bob")["balance"].run(conn) == 10
 
 # %% Compare and set: after block 1

@@ -3,5 +3,5 @@
     rethinkdb --driver-port 38015 --directory rethinkdb_data
     python -m integration.reql.beside_rethinkdb --rethinkdb 38015 --rewinddb 28015 --queries 10000 --seed 1
 
-It creates a database `beside` on both servers, and leaves it there.
+It creates a database `beside` on both servers, and with `--writer` also `one_state`, and leaves them there.
 """

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import argparse
+import random
 import sys
 from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
 import orjson
+from rethinkdb import r
 
 from integration.reql.beside_rethinkdb import administration
 from integration.reql.beside_rethinkdb.compare import (
@@ -23,6 +25,8 @@ from integration.reql.beside_rethinkdb.compare import (
     writes_of,
 )
 from integration.reql.beside_rethinkdb.feeds import Program, difference
+from integration.reql.one_state.history import History
+from integration.reql.one_state.queries import Query
 
 
 def differs_in_feeds(ports: tuple[int, int], seed: int) -> bool:
@@ -36,6 +40,26 @@ def differs_in_feeds(ports: tuple[int, int], seed: int) -> bool:
     sys.stdout.write(f"seed {seed}: {text_of(program.feeds[number])}, after {changes}\n")
     show(outputs)
     return True
+
+
+def compare_beside_a_writer(ports: tuple[int, int], seeds: range) -> int:
+    """Prints the queries that saw no committed state. Returns the number of those that count as differences.
+
+    RethinkDB promises no single state, so its answer counts only if it is also wrong without the writer.
+    """
+    differences = 0
+    for name, port in zip(("RethinkDB", "RewindDB"), ports, strict=True):
+        queries = {seed: Query(random.Random(seed), is_portable=True) for seed in seeds}
+        with r.connect(port=port) as conn:
+            history = History(conn, seeds[0], is_atomic=False)
+            with history.writing(partial(r.connect, port=port)):
+                mixed = [seed for seed in seeds if not history.check(queries[seed], conn)[0]]
+            wrong = [seed for seed in seeds if not history.check(queries[seed], conn)[0]]
+        sys.stdout.write(f"{name}: {len(mixed)} answers mixed states beside a writer, {len(wrong)} differ without it\n")
+        for seed in wrong if name == "RethinkDB" else sorted({*mixed, *wrong}):
+            differences += 1
+            sys.stdout.write(f"  seed {seed}: {str(queries[seed])[:1500]}\n")
+    return differences
 
 
 def show(sides: Iterable[Any]) -> None:
@@ -57,6 +81,9 @@ def main() -> int:
         help="compare changes to tables, users and so on; needs empty servers, and drops their contents",
     )
     kind.add_argument("--feeds", action="store_true", help="compare a few changefeeds per seed under a few writes")
+    kind.add_argument(
+        "--writer", action="store_true", help="check each answer against the states of a concurrent writer"
+    )
     parser.add_argument("--seed", type=int, default=1, help="the first seed; later queries use consecutive ones")
     options = parser.parse_args()
     ports = options.rethinkdb, options.rewinddb
@@ -70,8 +97,9 @@ def main() -> int:
         prepare(port)
     seeds = range(options.seed, options.seed + options.queries)
     differences = sum(map(partial(differs_in_feeds, ports), seeds)) if options.feeds else 0
+    differences += compare_beside_a_writer(ports, seeds) if options.writer else 0
     sides = [Endpoint(port) for port in ports]
-    for seed in () if options.feeds else seeds:
+    for seed in () if options.feeds or options.writer else seeds:
         sent = []
         if options.administration:
             queries = [*administration.RESET_QUERIES, *administration.Administration(seed).program()]

@@ -12,7 +12,7 @@ rows before the stream knew them: all tables after a `reset`, and those that wer
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Final
 
 import orjson
 
@@ -36,6 +36,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import wait_for_load
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.feeds.change_stream.entries import EntryReader
 from rewinddb.reql.feeds.change_stream.tables import (
     PLACE_FIELDS,
@@ -63,7 +64,6 @@ class EventSource:
         log_index: The last entry whose events have all been produced.
         committed_index: That of the last `commit`.
         uncopied: The tables whose rows have to come from a view. Their logged rows are skipped until then.
-        view: The view that they come from, once the stream has reached its log index.
     """
 
     def __init__(
@@ -82,7 +82,6 @@ class EventSource:
         self.log_index = log_index
         self.committed_index = 0
         self.uncopied: set[int] = set()
-        self.view: Any = None
         self._time_ms = 0  # of `log_index`, once it is known
         self._must_reread = False  # see `replay`
         self._has_uncommitted = True
@@ -96,11 +95,6 @@ class EventSource:
         """Makes the next event obey the current permissions and erasures."""
         self._names.clear()
         self._erasures = self._current_erasures()
-
-    def close_view(self) -> None:
-        view, self.view = self.view, None
-        if view is not None:
-            view.close()
 
     def skip(self, log_index: int, time_ms: int, table_ids: set[int]) -> None:
         """Advances over entries that only write rows of these tables, unless one of them is in the database."""
@@ -155,21 +149,20 @@ class EventSource:
             if self.log_index < until:
                 yield BREAK
 
-    def copy(self) -> Iterator[bytes]:
-        """Yields the events up to `view`, and then its rows of the `uncopied` tables. Closes the view."""
-        yield from self.replay(self.view.applied_index)
+    def copy(self, state: ReadState) -> Iterator[bytes]:
+        """Yields the events up to a pinned state, and then its rows of the `uncopied` tables."""
+        yield from self.replay(state.view().applied_index)
         for table_id in sorted(self.uncopied):
-            yield from self._copy_table(table_id)
+            yield from self._copy_table(state, table_id)
         self.uncopied.clear()
-        self.close_view()
 
-    def _copy_table(self, table_id: int) -> Iterator[bytes]:
+    def _copy_table(self, state: ReadState, table_id: int) -> Iterator[bytes]:
         disk, low, limit = self._env.world.disk, b"", 1
         while True:
             if disk.is_cold(table_id):
                 wait_for_load(self._env, disk.plan_scan(table_id, ScanChunk(0, [(low, b"\xff")], limit)))
             yield BREAK
-            keys, rows = self.view.scan_chunk(table_id, low, None, limit)
+            keys, rows = state.view().scan_chunk(table_id, low, None, limit)
             for key, row in zip(keys, rows, strict=True):
                 yield self._row_event(self.log_index, (PUT_ROW, table_id, key, row))
             if len(keys) < limit:

@@ -11,7 +11,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.effect import decode_stored, written_tables
 from rewinddb.model.effect_types import RowEffect
 from rewinddb.model.errors import RewindError
-from rewinddb.reql.context.env import RetainedLog
+from rewinddb.reql.context.data import RetainedLog
 from rewinddb.reql.feeds.change_stream.entries import READ_BYTES, DecodedEntry
 
 POLL_S: Final = 0.02

@@ -13,6 +13,7 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import HistoricalTable, has_historical_permission
+from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.feeds.change_stream.events import BREAK, EventSource
 from rewinddb.reql.feeds.change_stream.registry import WrittenTables
 from rewinddb.reql.feeds.change_stream.tables import StreamPosition, StreamTable, TableSet, require_database, tables_at
@@ -51,7 +52,8 @@ class ChangeStream(FeedStream):
         if position is not None:
             log_index, tables = position.in_log.log_index, self._check_position(position, tables, opened_at)
         self._source = source = EventSource(env, tables, log_index, self._require_table, self._check)
-        source.view = env.data.view() if options.include_initial else None
+        if options.include_initial:
+            self._begin_snapshot()
         self._pass = self._first_pass(source, opened_at)
         hub.streams.add(self, log)
 
@@ -62,8 +64,7 @@ class ChangeStream(FeedStream):
 
     def _release(self) -> None:
         self._hub.streams.discard(self)
-        if self._source is not None:
-            self._source.close_view()
+        self.release_state()
         self._source = self._pass = None
 
     def _check_position(self, position: StreamPosition, current: TableSet, until: int) -> TableSet:
@@ -112,7 +113,7 @@ class ChangeStream(FeedStream):
     def _first_pass(self, source: EventSource, opened_at: int) -> Iterator[bytes]:
         if self.options.include_initial:
             yield from source.reset()
-            yield from source.copy()
+            yield from self._copy(source)
         yield from source.commit()
         yield from self._next_pass(source, opened_at, may_be_empty=True)
         self._needed = ("read",)
@@ -121,10 +122,20 @@ class ChangeStream(FeedStream):
         yield from source.replay(until)
         if source.uncopied:
             self._wait_between_entries()
-            source.view = self._env.data.view()
+            self._begin_snapshot()
             yield BREAK
-            yield from source.copy()
+            yield from self._copy(source)
         yield from source.commit(may_be_empty)
+
+    def _begin_snapshot(self) -> None:
+        self._env.end_state()
+        self.state = ReadState(self._env)
+        self.state.view()
+
+    def _copy(self, source: EventSource) -> Iterator[bytes]:
+        assert self.state is not None
+        yield from source.copy(self.state)
+        self.release_state()
 
     @property
     def is_ready(self) -> bool:
@@ -145,6 +156,7 @@ class ChangeStream(FeedStream):
         if self._source is None or self._pass is None:
             self._raise_failure()
             return []
+        env.end_state()  # a function of an event must not read rows from before it
         self._fail_after_gap()
         self._check()
         self._was_read = True
@@ -205,7 +217,6 @@ class ChangeStream(FeedStream):
                 self.feed.wake_reader()  # not in a round of the hub, for which writes wait
 
     def end_before(self, log_index: int) -> None:
-        view = None if self._source is None else self._source.view
-        if self.log_index + 1 < log_index or (view is not None and view.applied_index < log_index):
+        if self.log_index + 1 < log_index or (self.state is not None and self.state.log_index < log_index):
             self.feed.fail(refusal("a purge has removed the data that it was reading"))
             self._release()

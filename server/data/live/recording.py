@@ -7,6 +7,7 @@ from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.key_splits import Range
+from rewinddb.reql.context.data import NewError, RowReader
 from rewinddb.reql.context.responses import QueryAborted
 from rewinddb.reql.planner.key_sets import Equalities, merged
 from rewinddb.server.data.attempt import END
@@ -19,7 +20,7 @@ MAX_DEPENDENCIES: Final = 2000  # keys, or ranges of one index; with more, a que
 
 
 class RecordingData(ReadOnlyData):
-    """Reads the live state until `pin`, which must precede any other work of the server. Short runs need no view.
+    """Holds the state at which `begin` is called, until `finish`.
 
     The catalog is always the live one, so a run is void if a table that it has read was redefined meanwhile.
     Implements `planner.dependencies.DependencyRecorder`.
@@ -33,8 +34,8 @@ class RecordingData(ReadOnlyData):
         self.catalog = rows.catalog
         self.lacks_index = False
         self._live = rows
-        self._rows: LiveRows | SnapshotRows = rows
-        self._view: SnapshotRows | None = None
+        self._rows: RowReader = rows
+        self._failure: NewError | None = None
         self._max_rows = self._rows_left = max_rows
         self._read: dict[int, set[Dependency]] = {}  # by table ID
         self._ranges: dict[tuple[int, int], list[EntryRange]] = {}  # by table ID and index ID
@@ -43,15 +44,20 @@ class RecordingData(ReadOnlyData):
         self.get, self.get_many, self.count, self.scan_rows = self._get, self._get_many, self._count, self._scan_rows
         self.scan_index_chunk, self.scan_index_rows = self._scan_index_chunk, self._scan_index_rows
 
-    def pin(self) -> None:
-        if self._view is None:
-            self._rows = self._view = self._live.view()
+    def begin(self) -> None:
+        self._live.states.hold(self)
+
+    def read_from(self, rows: SnapshotRows) -> None:
+        self._rows = rows
+
+    def fail(self, error: NewError) -> None:
+        self._live.states.release(self)
+        self._rows, self._failure = self._live, error
 
     def finish(self) -> dict[int, set[Dependency]]:
         """Releases the state, and returns what was read of each table."""
         del self.get, self.get_many, self.count, self.scan_rows, self.scan_index_chunk, self.scan_index_rows  # cycles
-        if self._view is not None:
-            self._view.close()
+        self._live.states.release(self)
         for (table_id, index_id), ranges in self._ranges.items():
             by_values: dict[Values, list[Range]] = {}
             for one in ranges:
@@ -132,6 +138,8 @@ class RecordingData(ReadOnlyData):
             self._read[table_id].add(Whole.ROWS)
 
     def _record(self, table_id: int, dependencies: Sequence[Dependency], rows: int) -> None:
+        if self._failure is not None:
+            raise QueryAborted(self._failure())
         read = self._read.setdefault(table_id, set())
         read.update(dependencies)
         if len(read) > MAX_DEPENDENCIES:

@@ -11,7 +11,7 @@ from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.model.scan_pause import with_pause
 from rewinddb.model.users import USERS
 from rewinddb.proxy.fibers import SLICE_S, FiberPool
-from rewinddb.reql.context.env import Data
+from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.query_stats import Call
 from rewinddb.reql.context.responses import DoneCallback, Interrupted, QueryAborted
 from rewinddb.reql.feeds.shared_change import RowChange
@@ -81,6 +81,7 @@ class LiveRun:
         self.log_index, self._resumed_s = log_index, self._cpu_s()
         env.data = cast(Data, self.data)  # the compiler refuses the terms that need more than reads
         call = env.call = Call(env.world.query_stats, env.world.seconds, query.user, query.read.texts, query.parameters)
+        self.data.begin()
         try:
             text, rows = with_pause(self.maybe_yield, query.read.evaluate, env, self._limits.result_bytes)
         except (Exception, QueryAborted):
@@ -123,7 +124,6 @@ class LiveRun:
         self.cost_s += self._cpu_s() - self._resumed_s
         try:
             self._check_time()
-            self.data.pin()
             return switch()
         finally:
             self._resumed_s = self._cpu_s()

@@ -35,7 +35,11 @@ def world():
 
 
 def held(world):
-    return world.feeds.open_count, world.machine.store.open_views, len(world.machine.watched)
+    return (
+        world.feeds.open_count,
+        world.machine.store.open_views + len(world.data.states.unpinned),
+        len(world.machine.watched),
+    )
 
 
 @pytest.mark.sampled
@@ -49,6 +53,7 @@ def test_query_that_ends_holds_nothing(world, name, profile):
 
 def test_closed_cursor_holds_nothing(world):
     cursor = world.start(INITIAL, max_batch_rows=8).cursor
+    world.run(T.get(9).delete())
     assert held(world) == (1, 1, 1)
     cursor.close()
     assert held(world) == (0, 0, 0)

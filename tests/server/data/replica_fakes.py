@@ -5,6 +5,8 @@ from greenlet import getcurrent, greenlet
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import PUT_ROW, Kind, decode
 from rewinddb.server.data.replica import Replica
+from rewinddb.storage.machine import Machine
+from tests.memory_engine import MemoryEngine
 
 
 class SlowLog:
@@ -66,6 +68,7 @@ class NoRows:
 
     def __init__(self):
         self.catalog = Catalog()
+        self.states = Machine(MemoryEngine()).store.states
         self.catalog.tables[1] = Table(1, "t", "d", "t", "id", {})
         self.replaced = self.get = self.get_many = self.scan_rows = self.scan_index_chunk = self.scan_index_rows = None
         self.count = self.index_ready = self.index_progress = None

@@ -253,13 +253,14 @@ def test_only_a_change_of_what_was_read_conflicts(read, write, conflicts):
     assert server.run(OTHER.count()) == 2
 
 
-def test_reader_sees_one_state_and_is_not_restarted():
+def test_query_without_a_write_needs_no_attempt():
     server = Server()
-    call = server.start_paused(r.expr([T.get(0)["n"], *[PAUSE] * 9, T.get(1)["n"], T.sum("n"), T.count()]))
+    call = server.start(r.expr([T.get(0)["n"], *[PAUSE] * 9, T.get(1)["n"], T.sum("n"), T.count()]), atomic=True)
+    server.run_until(lambda: server.data.states.unpinned)
     server.run(r.expr([T.update(increment), T.insert({"id": 2, "n": 5})]))
     assert not call.is_done
     answer = server.finish(call)
-    assert (answer[0], *answer[-3:], server.counters.attempts) == (0, 0, 0, 2, 1)
+    assert (answer[0], *answer[-3:], server.counters.attempts) == (0, 0, 0, 2, 0)
 
 
 @pytest.mark.parametrize(
@@ -295,7 +296,7 @@ def test_error_late_in_a_stream_aborts():
     with pytest.raises(ReqlUserError):
         server.run(OTHER.insert({}).do(lambda _: rows), atomic=True, max_batch_rows=10)
     assert not server.log.payloads
-    assert server.run(r.range(3000), atomic=True, max_batch_rows=10) == list(range(3000))
+    assert server.run(OTHER.insert({}).do(lambda _: r.range(99)), atomic=True, max_batch_rows=10) == list(range(99))
 
 
 def test_write_hook_and_missing_permission_abort():
@@ -419,7 +420,7 @@ def test_answer_without_a_write_waits_for_the_writes_that_it_read(ending):
 @pytest.mark.parametrize("ending", [T.insert({}), r.error("no funds"), None])
 def test_attempt_fails_if_leadership_was_lost_even_though_it_is_back(ending):
     server = Server()
-    call = server.start_paused(r.expr([T.get(0), PAUSE, PAUSE, ending]))
+    call = server.start_paused(r.expr([T.get(0), PAUSE, PAUSE, r.branch(T.get(0), ending, T.insert({}))]))
     server.data.drop()
     with pytest.raises(ReqlOpFailedError):
         server.finish(call)

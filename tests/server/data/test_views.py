@@ -48,7 +48,7 @@ def test_view_is_unaffected_by_later_writes(machine, views):
 def test_view_is_read_only(views):
     views.open("v", "ann")
     data = views.data("v")
-    for attempt in (lambda: data.writing(1, None), lambda: data.change_catalog(None), data.view):
+    for attempt in (lambda: data.writing(1, None), lambda: data.change_catalog(None)):
         with pytest.raises(ReqlOpFailedError):
             attempt()
 
@@ -60,16 +60,6 @@ def test_closed_view_does_not_exist(views):
     with pytest.raises(ReqlOpFailedError, match="View `v` does not exist"):
         views.data("v")
     assert views.rows() == []
-
-
-def test_closing_a_held_view_leaves_the_view_open(machine, views):
-    views.open("v", "ann")
-    held = views.data("v").hold()
-    assert held.get(1, b"a") == b"1"
-    held.close()
-    assert machine.store.open_views == 1
-    views.close("v")
-    assert machine.store.open_views == 0
 
 
 def test_query_fails_once_its_view_is_closed_even_if_the_id_is_reused(views):

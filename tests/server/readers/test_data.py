@@ -50,7 +50,6 @@ class World:
         self.follower, self.fibers, self.lost = Follower(step), Fibers(), []
         rows = NoRows()
         rows.index_ready = lambda index_id: index_id == 1
-        rows.view = None
         self.data = ReaderData(rows, self.slots, self.follower, self.fibers, lambda: self.lost.append(True))
 
 

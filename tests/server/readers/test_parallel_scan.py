@@ -10,10 +10,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from rethinkdb import r
+from twisted.internet import task
 
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.reql.context.responses import ATOM, Response
+from rewinddb.server.readers.messages import ScanPartRequest
 from rewinddb.server.readers.parallel_scan import SOLO_SCAN_S
+from rewinddb.server.readers.part_states import KEEP_S
 from rewinddb.server.readers.scans import ServerEvaluator
 from tests.reql.conftest import InstantFibers, SmallWorld
 
@@ -26,6 +29,7 @@ class Clock(InstantFibers):
     def __init__(self, step_s):
         self.step_s = step_s
         self.now_s = 0.0
+        self.timers = task.Clock()
         self.peers = []
 
     def seconds(self):
@@ -305,3 +309,23 @@ def test_count_that_begins_in_a_later_part_is_an_integer(query):
     with small_chunks():
         assert outcome(world.run, query) == outcome(world.run_whole, query)
     assert world.peers[0].done
+
+
+def test_parts_read_the_state_of_the_query_and_then_release_it():
+    world = DividedWorld(math.inf)
+    world.make_table("t", [{"id": number, "n": 1} for number in range(40)])
+    [peer], world.evaluator.has_capacity = world.peers, lambda: False
+    peer.before_answer[1] = lambda: world.run_whole(TABLE.update({"n": 100}))
+    with small_chunks():
+        assert world.run(TABLE.sum("n")) == 40
+    assert peer.done > 1 and world.machine.store.open_views == 1
+    world.fibers.timers.advance(KEEP_S)
+    assert world.machine.store.open_views == 0
+
+
+def test_process_that_has_passed_the_state_declines_the_part():
+    world = DividedWorld(math.inf)
+    world.make_table("t", [{"id": 1}])
+    part = ScanPartRequest(b'[1,[15,["t"]]]', "admin", 0.0, (1, 0), 0, (b"", b"z"), world.log.applied_index - 1)
+    with pytest.raises(NotLeader):
+        world.evaluator.run_part(part, world.fibers)

@@ -8,7 +8,7 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.scan_peer import DECLINE_BACKOFF_S, IGNORED_QUERIES, ScanPeer, SpareCapacity
 
-PART = ScanPartRequest(b"[]", "admin", 1.0, (3, 0), 0, (b"a", b"b"))
+PART = ScanPartRequest(b"[]", "admin", 1.0, (3, 0), 0, (b"a", b"b"), 1)
 
 
 class Pair:

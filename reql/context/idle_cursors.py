@@ -1,0 +1,29 @@
+"""The cursors of this process that wait for their client, and may be ended to free what they hold.
+
+No timer ends a cursor. Only a shortage of memory (`proxy/memory_relief`) or of disk space, or a purge, does.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+from rewinddb.reql.context.data import NewError
+from rewinddb.reql.context.read_state import ReadState
+
+
+class IdleCursor(Protocol):
+    """A cursor, or a changefeed that has yet to send initial values."""
+
+    @property
+    def states(self) -> list[ReadState]:
+        """The states that it still reads."""
+
+    def held_bytes(self) -> int:
+        """Estimates its memory, without that of its states."""
+
+    def fail(self, error: NewError) -> None:
+        """Frees both. Its client gets the error for a later batch."""
+
+
+IDLE_CURSORS: Final[dict[IdleCursor, object]] = {}
+"""Those that have been idle longest come first. Each pause of a cursor has a new object as its value."""

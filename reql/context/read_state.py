@@ -1,0 +1,186 @@
+"""The committed state that a query reads, from its first read of rows until its end or the end of its next write.
+
+A query reads the live data until the storage is about to change (`storage/read_states`), and then `EarlierData`. Names
+and permissions always come from the live catalog, so a drop, an erasure or a revoked grant still ends the query.
+
+Invariant: a read returns the rows of this state, or raises.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Final, NoReturn, Protocol, TypeVar, cast
+
+from rewinddb.model.erasure import ERASURE_LIST
+from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.reql.context.data import Data, Holder, NewError, RowReader
+from rewinddb.reql.context.forwarding_data import ForwardingData
+from rewinddb.reql.context.profile import untimed
+from rewinddb.reql.context.trace import Trace
+
+_T = TypeVar("_T")
+
+
+class _Query(Protocol):
+    """An `Env`, as far as its states need it."""
+
+    data: Data
+    profile: Trace | None
+    read_prepared: bool
+    resolved: dict[Any, Any]
+    state: ReadState | None
+
+    def read_from(self, data: Data) -> None: ...
+
+
+class _Unchanging:
+    """The `ReadStates` of data that never changes."""
+
+    def hold(self, holder: Holder, log_index: int = 0) -> None: ...
+    def release(self, holder: Holder) -> None: ...
+    def pin(self) -> None: ...
+
+
+UNCHANGING: Final = _Unchanging()
+
+
+class ReadState:
+    """One state of one query: the present one, or that after the entry `log_index`.
+
+    Attributes:
+        data: What the query reads while this is `env.state`.
+        live: What it reads otherwise.
+        rows: The view, once there is one.
+    """
+
+    __slots__ = ("_env", "_users", "data", "live", "rows")
+
+    def __init__(self, env: _Query, log_index: int = 0) -> None:
+        self._env = env
+        self._users = 1
+        self.data = self.live = env.data if env.profile is None else untimed(env.data)
+        self.rows: Any = None
+        env.data.states.hold(self, log_index)
+
+    def read_from(self, rows: RowReader) -> None:
+        self.rows = rows
+        self._continue_on(EarlierData(self.live, rows, self._env.resolved))
+
+    def fail(self, error: NewError) -> None:
+        """Releases the state at once. Further reads raise the error."""
+        self.live.states.release(self)
+        self._continue_on(_FailedData(self.live, error))
+
+    def _continue_on(self, data: Data) -> None:
+        self.data = data
+        if self._env.state is self:
+            self._env.read_from(data)
+
+    def view(self) -> Any:
+        """Returns the view of the state, for a reader that obeys drops and erasures by itself."""
+        if isinstance(self.data, _FailedData):
+            raise self.data.error()
+        if self.rows is None:
+            self.live.states.pin()
+        return self.rows
+
+    @property
+    def log_index(self) -> int:
+        """Valid once the query has prepared a scan."""
+        return self.live.applied_index if self.rows is None else cast(int, self.rows.applied_index)
+
+    def retain(self) -> ReadState:
+        """Keeps the state beyond its end for the query, until one more `close`."""
+        self._users += 1
+        return self
+
+    def close(self) -> None:
+        self._users -= 1
+        if not self._users:
+            self.live.states.release(self)
+
+    def run(self, read: Callable[..., _T], *arguments: Any) -> _T:
+        """Calls `read` with the query at this retained state, and then returns the query to its current one."""
+        env = self._env
+        current, was_prepared = env.state, env.read_prepared
+        env.state, env.read_prepared = self, True
+        env.read_from(self.data)
+        try:
+            return read(*arguments)
+        finally:
+            env.state, env.read_prepared = current, was_prepared
+            env.read_from(self.live if current is None else current.data)
+
+
+NEVER_YIELDS: Final = cast(ReadState, object())
+"""The state of a query that ends before anything else runs."""
+
+
+class EarlierData(ForwardingData):
+    """Reads rows and counts from a view. `resolved` is `Env.resolved`."""
+
+    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any]) -> None:
+        super().__init__(live)
+        check = _CatalogCheck(live, rows, resolved)
+        self.get = check.before(rows.get, check.table)
+        self.get_many = check.before(rows.get_many, check.table)
+        self.count = check.before(rows.count, check.table)
+        self.scan_rows = check.before(rows.scan_rows, check.table)
+        self.scan_index_chunk = check.before(rows.scan_index_chunk, check.index)
+        self.scan_index_rows = check.before(rows.scan_index_rows, check.index)
+
+
+class _CatalogCheck:
+    """Refuses the reads of a view that later changes of the catalog have made wrong or forbidden."""
+
+    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any]) -> None:
+        self._live, self._rows, self._resolved = live, rows, resolved
+        self._revision = rows.catalog.revision
+        self._erased: tuple[int, set[int]] = self._revision, set()  # table IDs, as of a revision
+
+    def before(self, read: Callable[..., _T], check: Callable[[int], None]) -> Callable[..., _T]:
+        catalog, revision = self._live.catalog, self._revision
+        if catalog is self._rows.catalog:  # an atomic query, which conflicts with such changes
+            return read
+
+        def checked(source_id: int, *arguments: Any, **options: Any) -> _T:
+            if catalog.revision != revision:
+                check(source_id)
+            return read(source_id, *arguments, **options)
+
+        return checked
+
+    def table(self, table_id: int) -> None:
+        now, then = self._live.catalog, self._rows.catalog
+        if table_id not in now.tables:
+            self._live.count(table_id)  # raises with the table's name
+        name = now.name_of(now.tables[table_id])
+        # A restore fills a hidden table and then renames it. In this state, that table may still lack rows.
+        if table_id not in then.tables or (name in self._resolved and name != then.name_of(then.tables[table_id])):
+            raise ReqlOpFailedError(f"Table `{name}` was created or replaced after the query began.  Run it again.")
+        if table_id in self._erased_tables():
+            raise ReqlOpFailedError(f"Rows of table `{name}` were erased while the query was using it.  Run it again.")
+
+    def index(self, index_id: int) -> None:
+        now = self._live.catalog
+        if index_id not in now.index_tables:
+            self._live.scan_index_chunk(index_id, b"", b"", 1)  # raises with the index's name
+        self.table(now.index_tables[index_id])
+
+    def _erased_tables(self) -> set[int]:
+        now = self._live.catalog
+        if self._erased[0] != now.revision:
+            new = now.documents(ERASURE_LIST.name).keys() - self._rows.catalog.documents(ERASURE_LIST.name).keys()
+            erasures = filter(None, (ERASURE_LIST.get(now, erasure_id) for erasure_id in new))
+            self._erased = now.revision, {table_id for erasure in erasures for table_id, _ in erasure.tables}
+        return self._erased[1]
+
+
+class _FailedData(ForwardingData):
+    def __init__(self, live: Data, error: NewError) -> None:
+        def fail(*arguments: Any, **options: Any) -> NoReturn:
+            raise error()
+
+        super().__init__(live)
+        self.error = error
+        self.get = self.get_many = self.count = self.scan_rows = self.scan_index_chunk = self.scan_index_rows = fail
