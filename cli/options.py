@@ -185,7 +185,9 @@ def same_server(*words: object) -> str:
 
 def read_password(file: str) -> str:
     """Returns the text of a file without its final line break."""
-    return re.sub(r"[\r\n]\s*\Z", "", read_text(file))
+    text = read_text(file)
+    content = text.rstrip()
+    return content + re.split(r"[\r\n]", text[len(content) :], maxsplit=1)[0]
 
 
 def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:

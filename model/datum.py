@@ -242,21 +242,25 @@ def parse_json(text: bytes | str) -> Datum:
     return canonical(orjson.loads(text))
 
 
-def has_literals(datum: Datum, pace: MaybeYield = never_yield) -> bool:
-    """Whether a literal occurs at any depth. Only the arguments of merge and update may contain one."""
+def has_literals(datum: Datum, pace: MaybeYield = never_yield, visited: set[int] | None = None) -> bool:
+    """Whether a literal occurs at any depth. Only the arguments of merge and update may contain one.
+
+    A shared part is visited once: 40 steps of `a = [a, a]` take little memory, but have 2^40 paths.
+    """
     kind = type(datum)
-    if kind is dict:
-        if PTYPE_KEY in datum:
-            return bool(datum[PTYPE_KEY] == LITERAL)
-        for item in stepwise(datum.values(), pace):
-            kind = type(item)
-            if (kind is dict or kind is list) and has_literals(item, pace):
-                return True
-    elif kind is list:
-        for item in stepwise(datum, pace):
-            kind = type(item)
-            if (kind is dict or kind is list) and has_literals(item, pace):
-                return True
+    if kind is dict and PTYPE_KEY in datum:
+        return bool(datum[PTYPE_KEY] == LITERAL)
+    if kind is dict or kind is list:
+        for item in stepwise(datum.values() if kind is dict else datum, pace):
+            if type(item) is dict or type(item) is list:
+                if visited is None:
+                    visited = set()
+                elif id(item) in visited:
+                    continue
+                else:
+                    visited.add(id(item))
+                if has_literals(item, pace, visited):
+                    return True
     return False
 
 

@@ -12,7 +12,7 @@ computed here, and no write has to invalidate anything.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import compress, repeat
 from math import inf
@@ -54,8 +54,14 @@ _Key = tuple[int, bytes, bytes]
 
 _split_object: Final = msgspec.json.Decoder(Members).decode
 _split_array: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
-_join: Final = msgspec.json.Encoder(order="sorted").encode
+_encode: Final = msgspec.json.Encoder().encode
 _OBJECT, _ARRAY = b"{["
+
+
+def _join(members: Mapping[str, object]) -> bytes:
+    """The encoder's own sort is quadratic if one name is out of order: 1 s for 40,000 fields."""
+    names = sorted(members)
+    return _encode(dict(zip(names, map(members.__getitem__, names), strict=True)))
 
 
 def path_tree(paths: Iterable[FieldPath]) -> PathTree:

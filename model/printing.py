@@ -31,7 +31,7 @@ _SEPARATED: Final = bytes.maketrans(b":[]{}", b",,,,,")
 _NO_NUMBER: Final = bytes(set(range(256)) - set(b'0123456789.e+-:,[]{}"'))  # the bytes to delete
 _LOWER_CASE_ESCAPES: Final = [f"\\u{code:04x}" for code in range(32) if code % 16 > 9]
 _FRACTION: Final = re.compile(rb",(-?\d++[.e][^,]*+)")
-_NO_INTEGER: Final = re.compile(rb"-?\d+(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)")
+_NO_INTEGER: Final = re.compile(rb"-?(?<!\d)\d++(?:\.\d+(?:e[+-]?\d+)?|e[+-]?\d+)")
 
 
 def number_text(number: int | float) -> str:

@@ -1,6 +1,7 @@
 """Everything about a table except its name and rows, as one value that does not depend on any cluster's IDs.
 
-Whatever copies, compares or describes a table goes through `TableDefinition`, so that no property can be left behind.
+Code that copies, compares or describes a table of a catalog uses `TableDefinition`, so that no property is left behind.
+`dump` and `restore_into` have no catalog, and read these properties through a driver.
 Only the code that enforces a constraint needs its stored form, `model/constraints`.
 """
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from rewinddb.model.errors import BadSetting
 
-VARIABLE: Final = re.compile(r"\{\{.*?\}\}|<%.*?%>|\$\{.*?\}|<[\w -]+>")
+VARIABLE: Final = re.compile(r"\{\{.{0,200}?\}\}|<%.{0,200}?%>|\$\{.{0,200}?\}|<[\w -]+>")
 """Matches unexpanded template variables: {{ host }}, <% host %>, ${HOST}, <host>."""
 _AT_NAME = re.compile(r"(^|/)\$[A-Za-z_]")
 

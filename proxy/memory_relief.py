@@ -17,7 +17,7 @@ from typing import Any, Final, Protocol
 from rewinddb.model.errors import ReqlResourceLimitError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.pacing import MaybeYield
-from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, IdleCursor
+from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, IdleCursor, Pause
 from rewinddb.reql.context.responses import ClientQueue
 
 log = logging.getLogger("rewinddb.proxy")
@@ -47,14 +47,14 @@ _Step = Callable[[], int]
 def overflow_largest(
     queues: Iterable[ClientQueue],
     states: PinnedStates,
-    excess: int,
+    used_bytes: Callable[[], int],
     limit: int,
     largest_query: Callable[[], int],
     maybe_yield: MaybeYield,
 ) -> int:
-    """Frees `excess` bytes, unless a running query is larger than all holders together.
+    """Frees holders until the process is below its limit, unless a running query is larger than all of them together.
 
-    Returns the bytes freed, as far as they can be estimated.
+    `used_bytes` returns free pages to the system first. Returns the size of the holders that were freed.
     """
     holders = [_cursor_steps(states, maybe_yield)]
     for queue in queues:
@@ -64,10 +64,14 @@ def overflow_largest(
     total = sum(size for size, _ in holders)
     if total < largest_query():
         return 0
-    target, freed, count = min(excess + limit // HEADROOM_SHARE, total - limit // GUARANTEED_SHARE), 0, 0
+    target = freed = count = 0
     for step in (step for _, steps in sorted(holders, key=lambda pair: -pair[0]) for step in steps):
-        if freed >= target:
+        if freed >= total - limit // GUARANTEED_SHARE:
             break
+        if freed >= target:  # holders may share memory, so only a new measurement shows whether that was enough
+            if (excess := used_bytes() - limit) <= 0:
+                break
+            target = freed + excess + limit // HEADROOM_SHARE
         if size := step():
             freed, count = freed + size, count + 1
             maybe_yield()
@@ -88,9 +92,11 @@ def _overflow(queue: ClientQueue, size: int) -> int:
 
 def _cursor_steps(states: PinnedStates, maybe_yield: MaybeYield) -> tuple[int, list[_Step]]:
     """Returns the memory of all idle cursors, and the steps that free it."""
-    cursors: list[tuple[IdleCursor, object, int, bool]] = []
+    cursors: list[tuple[IdleCursor, Pause, int, bool]] = []
     for cursor, pause in list(IDLE_CURSORS.items()):
-        cursors.append((cursor, pause, cursor.held_bytes(), any(map(states.is_outdated, cursor.states))))
+        if pause.held_bytes is None:
+            pause.held_bytes = cursor.held_bytes(maybe_yield)
+        cursors.append((cursor, pause, pause.held_bytes, any(map(states.is_outdated, cursor.states))))
         maybe_yield()
     pinning = sum(pins for *_, pins in cursors)
     pinned = states.pinned_memory() if pinning else 0
@@ -100,7 +106,7 @@ def _cursor_steps(states: PinnedStates, maybe_yield: MaybeYield) -> tuple[int, l
     return total, [partial(_close, states, cursor, pause, size) for cursor, pause, size, _ in cursors]
 
 
-def _close(states: PinnedStates, cursor: IdleCursor, pause: object, size: int) -> int:
+def _close(states: PinnedStates, cursor: IdleCursor, pause: Pause, size: int) -> int:
     if IDLE_CURSORS.get(cursor) is not pause:  # it has been read or closed meanwhile
         return 0
     pinned = states.pinned_memory()

@@ -141,10 +141,14 @@ class QueryGuard:
         def relieve() -> None:
             assert self._queues is not None and self._states is not None
             try:
-                excess = self._memory.used_bytes() - limit
                 is_explained = self._victim is not None  # by a query whose memory is about to be freed
                 if not is_explained and overflow_largest(
-                    self._queues(), self._states, excess, limit, self._largest_query, self._pool.maybe_yield
+                    self._queues(),
+                    self._states,
+                    self._trimmed_bytes,
+                    limit,
+                    self._largest_query,
+                    self._pool.maybe_yield,
                 ):
                     self._release_memory()
                     for fiber in self._seen:  # what they had allocated was in the queues
@@ -155,6 +159,10 @@ class QueryGuard:
                 self._used = self._relieved_at = self._memory.used_bytes()
 
         self._pool.run_task(relieve).addErrback(lambda failure: log.error("cannot free memory: %s", failure))
+
+    def _trimmed_bytes(self) -> int:
+        self._release_memory()
+        return self._memory.used_bytes()
 
     def _largest_query(self) -> int:
         return max((fiber.allocated_bytes for fiber in self._seen), default=0)

@@ -42,8 +42,20 @@ KEPT_LOW: Final = b"c5"
 KEPT_HIGH: Final = b"c6"
 NEXT_ID_KEY: Final = b"c9"
 
-_ENCODER: Final = msgspec.msgpack.Encoder(order="deterministic")
+_ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[Any, ...]])
+
+
+def _encode(effects: list[Effect]) -> bytes:
+    """Equal documents give equal bytes. The encoder's own sort is quadratic if one key is out of order."""
+    return _ENCODER.encode(_with_sorted_keys(effects))
+
+
+def _with_sorted_keys(value: Any) -> Any:
+    if isinstance(value, dict):
+        keys = sorted(value)
+        return dict(zip(keys, map(_with_sorted_keys, map(value.__getitem__, keys)), strict=True))
+    return list(map(_with_sorted_keys, value)) if isinstance(value, list | tuple) else value
 
 
 def database_key(uuid: str) -> bytes:
@@ -88,12 +100,12 @@ def save_database(changes: WriteSet, catalog: Catalog, uuid: str) -> None:
     if database is None:
         changes.delete(database_key(uuid))
     else:
-        changes.put(database_key(uuid), _ENCODER.encode([CreateDatabase(uuid, database.name)]))
+        changes.put(database_key(uuid), _encode([CreateDatabase(uuid, database.name)]))
 
 
 def save_table(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
     """Stages the document of an existing table."""
-    changes.put(table_key(table_id), _ENCODER.encode(_table_effects(catalog.tables[table_id])))
+    changes.put(table_key(table_id), _encode(_table_effects(catalog.tables[table_id])))
     save_next_id(changes, catalog)
 
 
@@ -106,12 +118,12 @@ def save_sindex(changes: WriteSet, catalog: Catalog, table_id: int, index_id: in
     if index is None:
         changes.delete(sindex_key(table_id, index_id))
     else:
-        changes.put(sindex_key(table_id, index_id), _ENCODER.encode(_sindex_effects(table_id, index)))
+        changes.put(sindex_key(table_id, index_id), _encode(_sindex_effects(table_id, index)))
         save_next_id(changes, catalog)
 
 
 def save_system(changes: WriteSet, collection: str, key: str, document: dict[str, Any]) -> None:
-    changes.put(system_key(collection, key), _ENCODER.encode([PutSystem(collection, key, document)]))
+    changes.put(system_key(collection, key), _encode([PutSystem(collection, key, document)]))
 
 
 def save_kept(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
@@ -122,7 +134,7 @@ def save_kept(changes: WriteSet, catalog: Catalog, table_id: int) -> None:
         save_table(changes, catalog, table_id)
     else:
         table = kept.table
-        changes.put(kept_key(table_id), _ENCODER.encode([kept.keep_effect()]))
+        changes.put(kept_key(table_id), _encode([kept.keep_effect()]))
         changes.delete(table_key(table_id))
     for index in table.indexes.values():
         save_sindex(changes, catalog, table_id, index.index_id)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any, Final, cast
 
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 from twisted.internet.protocol import Protocol, connectionDone
@@ -15,7 +15,7 @@ from twisted.web import resource
 from rewinddb.app.standby.control import StandbyStatus
 from rewinddb.app.standby.status_page import status_page
 from rewinddb.proxy.handshake import MAGIC_BYTES, refusal_for
-from rewinddb.proxy.web.http_responses import error_response
+from rewinddb.proxy.web.http_responses import METRICS_TYPE, error_response
 from rewinddb.proxy.web.web_login import HttpError
 
 NOT_SERVING: Final = "This server is a standby. It serves no queries until `rewinddb standby promote` is run."
@@ -52,7 +52,7 @@ class StandbyPages(resource.Resource):
     def render(self, request: Any) -> bytes:
         path = request.path.removeprefix(self._path) if request.method in (b"GET", b"HEAD") else None
         if path == b"/metrics":
-            request.setHeader("content-type", CONTENT_TYPE_LATEST)
+            request.setHeader("content-type", METRICS_TYPE)
             return generate_latest(self._registry)
         status = self._status()
         if path in (b"", b"/"):

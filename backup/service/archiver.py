@@ -72,7 +72,7 @@ RESTART_DELAY_S: Final = 15.0
 STALL_TIMEOUT_FACTOR: Final = 3  # relative to other vault jobs, since a single entry may be large
 SILENCE_S: Final = 20.0  # of a worker that has entries to archive
 IDLE_SILENCE_S: Final = 40.0  # an idle worker reports its lease every 10 s
-NO_RESPONSE: Final = f"No response for {SILENCE_S:.0f} seconds: the vault's file system seems to hang."
+NO_RESPONSE: Final = f"No response for {SILENCE_S:.0f} seconds: the vault's storage seems to hang."
 MAX_SAMPLES: Final = 4000
 RECORD_INTERVAL_ENTRIES: Final = 5000  # a vault's progress is committed after this many entries or bytes
 RECORD_INTERVAL_BYTES: Final = 64 << 20
@@ -418,11 +418,14 @@ class Archiver:
             supervisor.stop(status.error)
 
     def _check_silence(self, status: ArchiveStatus, now_s: float) -> None:
-        """Reports a directory that hangs. The clients of remote stores have their own timeouts."""
+        """Reports a vault that hangs. A remote one has longer, since an upload may take its time."""
         silent_s = self._supervisors[status.document.id].silent_s
         behind_s = 0.0 if status.behind_since_s is None else now_s - status.behind_since_s
-        hangs = min(silent_s, behind_s) >= SILENCE_S or silent_s >= IDLE_SILENCE_S
-        if hangs and status.state == OK and status.document.url.startswith("file:"):
+        if status.document.url.startswith("file:"):
+            hangs = min(silent_s, behind_s) >= SILENCE_S or silent_s >= IDLE_SILENCE_S
+        else:
+            hangs = min(silent_s, behind_s) >= IDLE_SILENCE_S
+        if hangs and status.state == OK:
             log.warning("vault %s: %s", status.name, NO_RESPONSE)
             status.state, status.error = UNAVAILABLE, NO_RESPONSE
         elif status.error == NO_RESPONSE and silent_s < SILENCE_S and status.shipped_index is not None:

@@ -24,7 +24,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import INTERRUPTED, STEPPED_DOWN, JobDocument
+from rewinddb.server.jobs.queue import JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 SCHEDULED_TASKS: Final = ("verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
@@ -194,8 +194,8 @@ class TaskJob(JobDocument, frozen=True, kw_only=True):
     def changes_vaults(self) -> bool:
         return not self.dry_run and self.task not in READING_TASKS
 
-    def describe_failure(self, reason: str) -> str:
-        if not self.changes_vaults or not reason.startswith((INTERRUPTED, STEPPED_DOWN)):
+    def describe_interruption(self, reason: str) -> str:
+        if not self.changes_vaults:
             return reason
         return f"{reason} What it had done in the vaults by then is not undone; see `rewinddb backups`."
 

@@ -63,7 +63,7 @@ from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
 from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
-from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Job
+from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Interrupted, Job
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -112,11 +112,11 @@ class VaultTaskRunner:
     async def recover(self, job: Job[TaskJob]) -> TaskJob:
         """Completes an interrupted task that may have changed a vault. A schedule starts its own tasks again."""
         if not job.row.changes_vaults or job.row.schedule:
-            raise RewindError(INTERRUPTED)
+            raise Interrupted(INTERRUPTED)
         try:
             return await self.run_task(job, is_repeated=True)
         except RewindError as error:
-            raise RewindError(f"{INTERRUPTED} Repeating it failed: {error}") from error
+            raise Interrupted(f"{INTERRUPTED} Repeating it failed: {error}") from error
 
     async def run_task(self, job: Job[TaskJob], is_repeated: bool = False) -> TaskJob:
         """Runs a task on each of its vaults in turn. Failures are reported after all have been tried."""

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
-from rewinddb.backup.stores.bucket import BucketStore, Listing
+from rewinddb.backup.stores import deadlines
+from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs
+from rewinddb.backup.stores.failures import http_answer
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 from rewinddb.backup.stores.store import ArchivedSize
 
@@ -17,13 +20,37 @@ class AzureStore(BucketStore):
 
     _fs: BoundedFileSystem
 
+    @staticmethod
+    def open_client(open_fs: OpenFs, options: Mapping[str, Any]) -> Any:
+        fs = open_fs({"connection_timeout": deadlines.SILENCE_S, "read_timeout": deadlines.SILENCE_S, **options})
+        fs.service_client._config.retry_policy.total_retries = 0  # adlfs has no option for it
+        return fs
+
+    def size(self, path: str) -> int | None:
+        """adlfs's `info` has no time limit, and lists the container if the blob is missing."""
+        container, _, name = path.partition("/")
+
+        async def properties() -> Any:
+            async with self._fs.wrapped.service_client.get_blob_client(container, name) as client:
+                return await client.get_blob_properties(**self._fs.wrapped._timeout_kwargs)
+
+        try:
+            blob = self._fs.run(properties())
+        except Exception as error:
+            if http_answer(error)[0] != HTTPStatus.NOT_FOUND:
+                raise
+            return None
+        return None if _is_directory(blob) else int(blob.size)
+
     def _list_bucket(self, bucket: str, prefix: str, after: str = "", is_shallow: bool = False) -> Listing:
         found = Listing([], [])
+
+        timeouts = self._fs.wrapped._timeout_kwargs
 
         async def fill() -> None:
             options = {"name_starts_with": prefix, "include": ["metadata"], **({"start_from": after} if after else {})}
             async with self._fs.wrapped.service_client.get_container_client(bucket) as container:
-                async for blob in (container.walk_blobs if is_shallow else container.list_blobs)(**options):
+                async for blob in (container.walk_blobs if is_shallow else container.list_blobs)(**options, **timeouts):
                     if blob.name.endswith("/") or _is_directory(blob):
                         found.prefixes.append(blob.name)
                     else:
@@ -33,7 +60,7 @@ class AzureStore(BucketStore):
         try:
             self._fs.run(fill())
         except Exception as error:
-            status = getattr(error, "status_code", None)
+            status, _ = http_answer(error)
             # An endpoint that does not know `start_from` either ignores it or refuses the request.
             if after and status == HTTPStatus.BAD_REQUEST:
                 return self._list_bucket(bucket, prefix)

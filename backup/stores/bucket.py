@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.stores.store import StoreTraits
+
+OpenFs = Callable[[Mapping[str, Any]], Any]
 
 
 class Listing(NamedTuple):
@@ -23,6 +26,14 @@ class BucketStore(FsspecStore, ABC):
         super().__init__(
             fs, is_atomic=True, traits=StoreTraits(lists_ranges=True, has_leftovers=False, max_deletes=max_deletes)
         )
+
+    @staticmethod
+    @abstractmethod
+    def open_client(open_fs: OpenFs, options: Mapping[str, Any]) -> Any:
+        """Opens a file system that gives up after `deadlines.SILENCE_S`, and makes one attempt at each request.
+
+        Its own retries would hide the store's answer from `Vault`, and could repeat a write after the lease has ended.
+        """
 
     def files(self, directory: str, after: str = "") -> list[tuple[str, int]]:
         bucket, _, prefix = f"{directory}/".partition("/")

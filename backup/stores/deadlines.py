@@ -1,7 +1,7 @@
-"""Bounds requests to stores whose client libraries would wait for minutes.
+"""The time limits of requests to S3, Google Cloud and Azure.
 
-A large transfer may take long on a slow link, so a request has no fixed deadline. While it runs, a small probe checks
-that the store still answers, and the request is cancelled when it does not.
+A large transfer may take long on a slow link, so only writes have a fixed deadline. Any request also ends when its own
+response stalls for `SILENCE_S`, or when the store does not answer a small probe that runs beside it.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Final, TypeVar
 
 T = TypeVar("T")
 
+SILENCE_S: Final = 20.0  # the clients count it while they connect, and once they have sent the whole request
 PROBE_AFTER_S: Final = 5.0
 PROBE_TIMEOUT_S: Final = 15.0
 WRITE_TIMEOUT_S: Final = (

@@ -21,12 +21,6 @@ GOOGLE_SCHEMES: Final = frozenset({"gs", "gcs"})
 AZURE_SCHEMES: Final = frozenset({"abfs", "abfss", "az"})
 BUCKET_SCHEMES: Final = S3_SCHEMES | GOOGLE_SCHEMES | AZURE_SCHEMES
 ATOMIC_PUTS: Final = BUCKET_SCHEMES | {"memory"}
-S3_ATTEMPTS: Final = 2
-"""Each attempt takes at most 20 s without progress, and a write must finish before another server may take over
-(`lease.LEASE_TIMEOUT_S`).
-
-The writer retries after checking its lease.
-"""
 
 
 def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
@@ -57,7 +51,7 @@ def _open_with_fsspec(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore
     from rewinddb.backup.stores.azure import AzureStore  # these import asyncio
     from rewinddb.backup.stores.fsspec_store import BoundedFileSystem, FsspecStore
     from rewinddb.backup.stores.google import GoogleStore
-    from rewinddb.backup.stores.s3 import S3Store
+    from rewinddb.backup.stores.s3 import BoundedS3, S3Store
 
     scheme = urlsplit(url).scheme
     opened: list[str] = []
@@ -70,24 +64,16 @@ def _open_with_fsspec(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore
     if scheme in SSH_SCHEMES:
         store = _open_sftp(open_fs, options)
         return store, opened[0]
-    # Cached listings would show deleted objects and hide new ones.
-    fresh = {"use_listings_cache": False} if scheme in BUCKET_SCHEMES else {}
-    fs = open_fs({**fresh, **(_without_client_retries(options) if scheme in S3_SCHEMES else options)})
-    if scheme in S3_SCHEMES:
-        fs.retries = S3_ATTEMPTS
-        return S3Store(fs), opened[0]
     if scheme in BUCKET_SCHEMES:
-        kind = GoogleStore if scheme in GOOGLE_SCHEMES else AzureStore
-        return kind(BoundedFileSystem(fs, opened[0])), opened[0]
+        kind = S3Store if scheme in S3_SCHEMES else GoogleStore if scheme in GOOGLE_SCHEMES else AzureStore
+        # Cached listings would show deleted objects and hide new ones.
+        fs = kind.open_client(open_fs, {"use_listings_cache": False, **options})
+        return kind((BoundedS3 if kind is S3Store else BoundedFileSystem)(fs, opened[0])), opened[0]
+    fs = open_fs(options)
     protocols = {fs.protocol} if isinstance(fs.protocol, str) else set(fs.protocol)
     if protocols & {"file", "local"}:
         return DirectoryStore(opened[0]), opened[0]
     return FsspecStore(fs, bool(ATOMIC_PUTS & protocols), StoreTraits(is_local="memory" in protocols)), opened[0]
-
-
-def _without_client_retries(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns S3 client options with the client's own retries disabled, unless `options` configures them."""
-    return {**options, "config_kwargs": {"retries": {"total_max_attempts": 1}, **options.get("config_kwargs", {})}}
 
 
 def _open_sftp(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, Any]) -> ObjectStore:

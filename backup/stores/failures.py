@@ -8,7 +8,13 @@ from http import HTTPStatus
 from typing import Final
 
 _BUSY_STATUSES: Final = frozenset({408, 429, 500, 502, 503, 504})
-_BUSY_CODES: Final = frozenset({"SlowDown", "RequestTimeout", "OperationAborted"})
+_BUSY_CODES: Final = frozenset(
+    {
+        *("SlowDown", "RequestTimeout", "OperationAborted", "PriorRequestNotComplete", "RequestLimitExceeded"),
+        *("BandwidthLimitExceeded", "LimitExceededException", "TooManyRequestsException"),
+        *("ProvisionedThroughputExceededException", "TransactionInProgressException"),
+    }
+)
 _ARCHIVED_CODES: Final = frozenset({"InvalidObjectState", "BlobArchived"})
 _REFUSAL_TYPES: Final = frozenset({"PermissionError", "SFTPPermissionDenied", "SFTPOpUnsupported", "SFTPFailure"})
 _DISCONNECTION_TYPES: Final = frozenset(
@@ -27,6 +33,7 @@ class Failure(Enum):
 
     BUSY = auto()  # the store asks for a later attempt
     DISCONNECTED = auto()
+    TIMED_OUT = auto()  # the request has had its time already
     REFUSED = auto()  # the store has answered that it does not allow the request
     ARCHIVED = auto()  # the object's storage class needs a restore request
     OTHER = auto()
@@ -41,13 +48,14 @@ def classify(error: BaseException | None) -> Failure:
     (status, code), types = http_answer(error), {kind.__name__ for kind in type(error).__mro__}
     if code in _ARCHIVED_CODES:
         return Failure.ARCHIVED
-    if status in _BUSY_STATUSES or code in _BUSY_CODES:
+    if status in _BUSY_STATUSES or code in _BUSY_CODES or "Throttl" in code:
         return Failure.BUSY
     is_client_error = HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR
     if is_client_error or types & _REFUSAL_TYPES or str(error).startswith("Forbidden"):  # gcsfs has only that text
         return Failure.REFUSED
-    is_timeout = any("Timeout" in name for name in types)  # the request has had its time already
-    return Failure.DISCONNECTED if types & _DISCONNECTION_TYPES and not is_timeout else Failure.OTHER
+    if any("Timeout" in name for name in types):
+        return Failure.TIMED_OUT
+    return Failure.DISCONNECTED if types & _DISCONNECTION_TYPES else Failure.OTHER
 
 
 def read_only_hint(error: BaseException) -> str:

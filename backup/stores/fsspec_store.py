@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from rewinddb.backup.stores.deadlines import run_with_probe, write_deadline_s
+from rewinddb.backup.stores.failures import Failure, classify
 from rewinddb.backup.stores.store import LABEL, StoreTraits, partial_name
 
 REMOTE: Final = StoreTraits()
@@ -27,11 +28,11 @@ class BoundedFileSystem:
     def cat_file(self, path: str) -> Any:
         return self.run(self.wrapped._cat_file(path))
 
-    def info(self, path: str) -> Any:
-        return self.run(self.wrapped._info(path))
-
     def pipe_file(self, path: str, content: bytes) -> None:
-        self.run(self.wrapped._pipe_file(path, content), write_deadline_s(len(content)))
+        try:
+            self.run(self.wrapped._pipe_file(path, content), write_deadline_s(len(content)))
+        except FileExistsError as error:  # adlfs gives only the path for status 409, as under a retention policy
+            raise PermissionError(str(error.__context__ or error).partition("\n")[0]) from error
 
     def rm_file(self, path: str) -> None:
         self.run(self.wrapped._rm_file(path), write_deadline_s(0))
@@ -87,7 +88,9 @@ class FsspecStore:
                 self._fs.rm_file(path)
             except FileNotFoundError:
                 continue
-            except Exception:
+            except Exception as error:
+                if classify(error) in (Failure.BUSY, Failure.TIMED_OUT):
+                    raise
                 if self.size(path) is not None:  # some file systems report a missing object with another error
                     raise
 

@@ -5,16 +5,22 @@ On its own, s3fs sends a HEAD before each GET, and a LIST after each HEAD that f
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from http import HTTPStatus
 from typing import Any, Final
 
-from rewinddb.backup.stores.bucket import BucketStore, Listing
+from rewinddb.backup.stores import deadlines
+from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs
 from rewinddb.backup.stores.failures import Failure, classify, http_answer
+from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 from rewinddb.backup.stores.store import ArchivedSize
 
 MAX_DELETES: Final = 1000  # S3's limit for one DeleteObjects request
 ARCHIVE_CLASSES: Final = frozenset({"GLACIER", "DEEP_ARCHIVE"})
+MIN_TIERING_AGE: Final = timedelta(days=90)  # before Intelligent-Tiering may archive an object
+MAX_CONNECTIONS: Final = 100  # so that a probe does not wait behind the transfers
 CHECKSUM_OPTION: Final = "request_checksum_calculation"
 CHECKSUM_HINT: Final = (
     "Some S3-compatible stores refuse the checksums that the client adds to uploads. To omit them, add "
@@ -22,19 +28,48 @@ CHECKSUM_HINT: Final = (
 )
 
 
+class BoundedS3(BoundedFileSystem):
+    """Adds the calls that only `S3Store` makes."""
+
+    def __init__(self, fs: Any, root: str) -> None:
+        super().__init__(fs, root)
+        self.kwargs, self.config_kwargs = fs.kwargs, fs.config_kwargs
+
+    def call_s3(self, method: str, *defaults: Any, **arguments: Any) -> Any:
+        deadline_s = deadlines.write_deadline_s(0) if method == "delete_objects" else None
+        return self.run(self.wrapped._call_s3(method, *defaults, **arguments), deadline_s)
+
+
 class S3Store(BucketStore):
-    """Stores objects through `fs`, an s3fs file system."""
+    """Stores objects through `fs`, a `BoundedS3`."""
 
     def __init__(self, fs: Any) -> None:
         super().__init__(fs, MAX_DELETES)
+
+    @staticmethod
+    def open_client(open_fs: OpenFs, options: Mapping[str, Any]) -> Any:
+        config = {"retries": {"total_max_attempts": 1}, "max_pool_connections": MAX_CONNECTIONS}
+        fs = open_fs({**options, "config_kwargs": {**config, **options.get("config_kwargs", {})}})
+        fs.retries, fs.connect_timeout, fs.read_timeout = 1, deadlines.SILENCE_S, deadlines.SILENCE_S
         fs.max_concurrency = 1  # otherwise a read first requests the object's size
+        return fs
 
     def size(self, path: str) -> int | None:
         bucket, _, key = path.partition("/")
+        return int(found["ContentLength"]) if (found := self._head(bucket, key)) else None
+
+    def _head(self, bucket: str, key: str) -> Mapping[str, Any]:
         try:
-            return int(self._fs.call_s3("head_object", self._fs.kwargs, Bucket=bucket, Key=key)["ContentLength"])
+            return dict(self._fs.call_s3("head_object", self._fs.kwargs, Bucket=bucket, Key=key))
         except FileNotFoundError:
-            return None
+            return {}
+
+    def _is_archived(self, bucket: str, listed: Mapping[str, Any]) -> bool:
+        """A listing does not show the archive tiers of Intelligent-Tiering."""
+        if listed.get("StorageClass") != "INTELLIGENT_TIERING":
+            return listed.get("StorageClass") in ARCHIVE_CLASSES
+        is_old = datetime.now(UTC) - listed["LastModified"] >= MIN_TIERING_AGE
+        return is_old and "ArchiveStatus" in self._head(bucket, listed["Key"])
 
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
         try:
@@ -55,7 +90,9 @@ class S3Store(BucketStore):
         objects = [{"Key": path.partition("/")[2]} for path in paths]
         try:
             response = self._fs.call_s3("delete_objects", Bucket=bucket, Delete={"Objects": objects, "Quiet": True})
-        except OSError:
+        except OSError as error:
+            if not _may_be_unsupported(error):
+                raise
             return paths  # some compatible stores lack this request
         return paths if response.get("Errors") else ()
 
@@ -73,7 +110,7 @@ class S3Store(BucketStore):
             try:
                 return self._list_pages(query, {"StartAfter": after})
             except OSError as error:  # some compatible stores refuse StartAfter
-                if classify(error) is Failure.BUSY and http_answer(error.__cause__)[1] != "InternalError":
+                if not _may_be_unsupported(error):
                     raise
         return self._list_pages(query, {})
 
@@ -87,7 +124,7 @@ class S3Store(BucketStore):
                     raise
                 return found
             for one in page.get("Contents", ()):
-                size = ArchivedSize if one.get("StorageClass") in ARCHIVE_CLASSES else int
+                size = ArchivedSize if self._is_archived(query["Bucket"], one) else int
                 found.objects.append((one["Key"], size(one["Size"])))
             found.prefixes.extend(one["Prefix"] for one in page.get("CommonPrefixes", ()))
             if not page.get("IsTruncated"):
@@ -95,8 +132,17 @@ class S3Store(BucketStore):
             position = {"ContinuationToken": page["NextContinuationToken"]}
 
 
+def _may_be_unsupported(error: OSError) -> bool:
+    """Whether a simpler request may succeed. After a timeout or throttling, it would only be a hidden retry."""
+    return (
+        classify(error) not in (Failure.BUSY, Failure.TIMED_OUT) or http_answer(error.__cause__)[1] == "InternalError"
+    )
+
+
 def _may_refuse_checksum(error: OSError) -> bool:
     """Stores report the unknown headers or encoding with many codes, most of which do not mention checksums."""
     status, code = http_answer(error.__cause__)
     is_malformed = status in (HTTPStatus.BAD_REQUEST, HTTPStatus.LENGTH_REQUIRED, HTTPStatus.NOT_IMPLEMENTED)
-    return (is_malformed and "Token" not in code and code != "RequestTimeout") or code == "SignatureDoesNotMatch"
+    return (
+        is_malformed and "Token" not in code and classify(error) is not Failure.BUSY
+    ) or code == "SignatureDoesNotMatch"

@@ -15,7 +15,7 @@ from rethinkdb.ast import DB, Table
 
 _STRING: Final = r"""(?:"(?:\\.|[^"\\\n])*"|'(?:\\.|[^'\\\n])*')"""
 _NOT_CODE: Final = rf"""(?s:"{{3}}.*?"{{3}}|'{{3}}.*?'{{3}})|{_STRING}|\#.*"""
-_OPTION: Final = re.compile(rf"""["']?([A-Za-z_]\w*)["']?\s*:\s*({_STRING}|[\w.]+(?:\({_STRING}\))?)""")
+_OPTION: Final = re.compile(rf"""["']?\b([A-Za-z_]\w*+)["']?\s*:\s*({_STRING}|[\w.]+(?:\({_STRING}\))?)""")
 _OPTIONS: Final = re.compile(rf"\{{\s*(?:{_OPTION.pattern}\s*,?\s*)+\}}(?=\s*\))")
 _PIECE: Final = re.compile(
     rf"""(?P<arrow>(?:\b\w+|\([\w ,]*\))\ *=>|\bfunction\ *\([\w ,]*\))

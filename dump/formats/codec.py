@@ -273,6 +273,11 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
         try:
             return start + self._stream.read(size if size < 0 else size - len(start))
         except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+            if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
+                raise UnfitArchive(
+                    f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",
+                    "Unpack it first, with `zstd -d --long=31`.",
+                ) from error
             raise UnfitArchive(
                 f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
             ) from error

@@ -28,7 +28,7 @@ from rewinddb.model.errors import UnfitArchive
 
 _UNSPLIT_WEIGHT: Final = 2  # a line without the delimiter cancels so many that fit
 _LIST_MARKS: Final = ";|^~"  # may join the parts of one value
-_SENTENCE: Final = re.compile(r"\S+ \S+ \S|\b\d{4}\b|:$")  # rather a title than a column's name
+_SENTENCE: Final = re.compile(r"\S \S++ \S|\b\d{4}\b|:$")  # rather a title than a column's name
 _TITLE: Final = re.compile(r"\b(report|export|statement|summary|table)$", re.IGNORECASE)
 
 

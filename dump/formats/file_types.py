@@ -35,6 +35,7 @@ _DOWNLOAD_HINT: Final = "If it was downloaded, the server sent an error or a log
 _COMPRESSION_MAGIC: Final = (
     (b"\x1f\x8b", "gz"),
     (b"\x28\xb5\x2f\xfd", "zst"),
+    *((bytes([first]) + b"\x2a\x4d\x18", "zst") for first in range(0x50, 0x60)),  # a skippable frame, as from pzstd
     (b"BZh", "bz2"),
     (b"\xfd7zXZ\0", "xz"),
 )

@@ -4,6 +4,7 @@ import json
 import os
 from contextlib import closing
 
+import psutil
 import pytest
 from rethinkdb import errors, r
 
@@ -70,6 +71,24 @@ def test_slow_cursor_outlives_abandoned_ones_within_the_memory_limit(start, tmp_
         assert "memory limit" in abandoned[0].finish()
         assert abandoned[-1].finish() == {59}
     assert peaks.server_bytes < 1.05 * LIMIT_BYTES
+
+
+@pytest.mark.parametrize("short", [(0, 3), (997, 1000)], ids=["short rows first", "short rows last"])
+def test_limit_holds_for_cursors_with_uneven_rows(start, tmp_path, short):
+    settings = tmp_path / "settings.yaml"
+    settings.write_text(f"limits: {{memory_bytes: {LIMIT_BYTES}}}\nstorage: {{cache_bytes: {32 << 20}}}\n")
+    server = start("--config", str(settings), "--readers", "0")
+    with server.connect() as conn, closing(RawDriver(server.port)) as driver:
+        r.table_create("t").run(conn)
+        TABLE.insert([{"id": n, "text": "" if n in range(*short) else "x" * 4000} for n in range(1000)]).run(conn)
+        query = r.do(
+            TABLE.order_by(index="id").coerce_to("array"),
+            lambda rows: r.range(1000).map(lambda n: {"version": rows[n]["id"]}),
+        )
+        cursors = [SlowCursor(driver, token, query) for token in range(1, 130)]
+        memory_info = psutil.Process(server.pid).memory_info
+        wait_until(lambda: (memory := memory_info()).rss - memory.shared < LIMIT_BYTES)
+        assert "memory limit" in cursors[0].finish()
 
 
 @pytest.mark.needs("mounts")

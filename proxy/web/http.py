@@ -29,7 +29,6 @@ from io import BytesIO
 from typing import Any, Final
 
 import msgspec
-from prometheus_client.exposition import CONTENT_TYPE_LATEST
 from twisted.internet import defer, ssl, threads
 from twisted.protocols import policies
 from twisted.python.failure import Failure
@@ -43,7 +42,7 @@ from rewinddb.proxy.frames import is_noreply
 from rewinddb.proxy.server_state import ServerState
 from rewinddb.proxy.sockets import TwistedPort
 from rewinddb.proxy.web.http_reql import HttpConnections, not_open_frame, split_request
-from rewinddb.proxy.web.http_responses import as_http_error, error_response, fail_request, finish_request
+from rewinddb.proxy.web.http_responses import METRICS_TYPE, as_http_error, error_response, fail_request, finish_request
 from rewinddb.proxy.web.http_session import SESSION_PATH, TOKEN_HEADER, SessionResource, session_key
 from rewinddb.proxy.web.pages import HttpContent, StaticFile, load_static_files
 from rewinddb.proxy.web.probes import STARTING, answer_probe, is_probe
@@ -242,7 +241,7 @@ class Root(resource.Resource):
         if request.method not in (b"GET", b"HEAD"):
             return error_response(request, HttpError(405, "Only GET is allowed here."))
         if path == b"/metrics":
-            request.setHeader("content-type", CONTENT_TYPE_LATEST)
+            request.setHeader("content-type", METRICS_TYPE)
             fibers = self._clients.fibers
             text = fibers.run_task(lambda: self._pages.metrics_text(user, fibers.maybe_yield))
             text.addCallbacks(lambda body: finish_request(request, body), request.processingFailed)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from typing import Any
+from typing import Any, Final
 
 from twisted.python.failure import Failure
 
@@ -11,6 +11,8 @@ from rewinddb.proxy.web.request_origin import header
 from rewinddb.proxy.web.web_login import HttpError
 
 log = logging.getLogger("rewinddb.proxy")
+
+METRICS_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"  # the one that every scraper knows
 
 
 def error_response(request: Any, error: HttpError) -> bytes:

@@ -25,7 +25,7 @@ from rewinddb.reql.context.profile import add_timer
 from rewinddb.reql.runtime.values import DATUM_TYPES, Func, as_datum
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.large_trees import LARGE_TERMS, LargeTree, free_nodes
-from rewinddb.reql.syntax.literals import has_terms, literal, mixed_containers
+from rewinddb.reql.syntax.literals import count_terms, has_terms, literal, mixed_containers
 from rewinddb.reql.syntax.nodes import (
     MISSING,
     Captures,
@@ -109,6 +109,7 @@ class Compiler:
         self.global_optargs: dict[str, Node] = {}
         self.large_tree: LargeTree | None = None
         self.maybe_yield = maybe_yield
+        self._root: Any = None
         self._term_count = 0
         self._seen: set[int | None] = set()  # variables used by the current function and its nested functions
         self._mixed: set[int] = set()  # see `mixed_containers`
@@ -120,6 +121,7 @@ class Compiler:
         """Compiles a whole query. As in RethinkDB (term_walker.cc), misplaced terms are reported before other
         errors.
         """
+        self._root = raw
         try:
             return self.compile(raw)
         except ReqlCompileError:
@@ -145,10 +147,10 @@ class Compiler:
         """Compiles a raw tree. Raises ReqlCompileError with the path of the offending term."""
         self._term_count = count = self._term_count + 1
         if not count % COMPILED_TERMS_PER_YIELD:
-            if count > MAX_TERMS:
-                raise ReqlResourceLimitError(f"The query has more than {MAX_TERMS} terms.", ())
             self.maybe_yield()
             if count >= LARGE_TERMS:
+                if self.large_tree is None and count_terms(self._root, self.maybe_yield) > MAX_TERMS:
+                    raise ReqlResourceLimitError(f"The query has more than {MAX_TERMS} terms.", ())
                 self.large_tree = self.large_tree or LargeTree()
                 free_nodes(2 * COMPILED_TERMS_PER_YIELD)  # faster than they are created, so they cannot accumulate
             if count >= LARGE_TERMS // 4 and not count % COMPILED_TERMS_PER_COLLECTION:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Final
+from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
@@ -40,11 +40,13 @@ class RowBatch(ABC):
         rows: The newest version of each row in the batch; None if it is deleted.
         size: The bytes of the rows.
         new: The number of rows that did not exist before.
+        hook: The write hook that the table has at the batch's place in the log.
     """
 
-    __slots__ = ("_check", "_table_id", "effects", "new", "rows", "size")
+    __slots__ = ("_check", "_table_id", "effects", "hook", "new", "rows", "size")
 
-    def __init__(self, table_id: int, check: RowCheck | None) -> None:
+    def __init__(self, table_id: int, check: RowCheck | None, hook: dict[str, Any] | None = None) -> None:
+        self.hook = hook
         self._table_id = table_id
         self._check = check
         self.effects: list[Effect] = []

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.read_state import ReadState
 
@@ -18,12 +19,18 @@ class IdleCursor(Protocol):
     def states(self) -> list[ReadState]:
         """The states that it still reads."""
 
-    def held_bytes(self) -> int:
-        """Estimates its memory, without that of its states."""
+    def held_bytes(self, maybe_yield: MaybeYield) -> int:
+        """Measures its memory, without that of its states."""
 
     def fail(self, error: NewError) -> None:
         """Frees both. Its client gets the error for a later batch."""
 
 
-IDLE_CURSORS: Final[dict[IdleCursor, object]] = {}
-"""Those that have been idle longest come first. Each pause of a cursor has a new object as its value."""
+class Pause:
+    """The time between two batches of a cursor. `held_bytes` is measured at most once in it."""
+
+    held_bytes: int | None = None
+
+
+IDLE_CURSORS: Final[dict[IdleCursor, Pause]] = {}
+"""Those that have been idle longest come first."""

@@ -25,7 +25,7 @@ from rewinddb.reql.context.atomic import split_atomic_option
 from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.historical_permissions import HistoricalPermissions
-from rewinddb.reql.context.idle_cursors import IDLE_CURSORS
+from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, Pause
 from rewinddb.reql.context.noreply_order import UnappliedWrites, connection_of
 from rewinddb.reql.context.profile import STREAM, describe, is_profile_requested, untimed
 from rewinddb.reql.context.query_stats import SAMPLE_MASK, Call, Entry, rows_in
@@ -47,7 +47,7 @@ from rewinddb.reql.execution.short_reads import NeedsFiber, read_inline, tables_
 from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.sharing import shared_parts
 from rewinddb.reql.planner.text_advice import default_db_name
-from rewinddb.reql.runtime.held_memory import estimate_bytes
+from rewinddb.reql.runtime.held_memory import measure_bytes
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Grouped,
@@ -161,8 +161,8 @@ class StreamCursor:
     def states(self) -> list[ReadState]:
         return [] if self._env.state is None else [self._env.state]
 
-    def held_bytes(self) -> int:
-        return sum(map(len, self._left)) + estimate_bytes(self._stream, self._env.slots, self._env.params)
+    def held_bytes(self, maybe_yield: MaybeYield) -> int:
+        return measure_bytes([self._left, self._stream, self._env.slots, self._env.params], maybe_yield)
 
     def fail(self, error: NewError) -> None:
         self.close()
@@ -180,7 +180,7 @@ class StreamCursor:
         items, self._left = batch.split()
         if not self._left and batch.is_last(stream):
             return Response(SEQUENCE, items, stream.notes())
-        IDLE_CURSORS[self] = object()
+        IDLE_CURSORS[self] = Pause()
         return Response(PARTIAL, items, stream.notes(), cursor=self)
 
 

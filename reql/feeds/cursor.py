@@ -12,11 +12,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError
 from rewinddb.model.json_size import CHECK_JSON_SIZE
+from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.context.data import NewError
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.context.idle_cursors import IDLE_CURSORS
+from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, Pause
 from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import NEEDS_FIBER, PARTIAL, SEQUENCE, Response, WaitTimeout, WakeCallback
 from rewinddb.reql.feeds.hub import UNAVAILABLE
@@ -113,7 +114,7 @@ class FeedCursor:
     def states(self) -> list[ReadState]:
         return [feed.state for feed in self._env.feeds if feed.state is not None]
 
-    def held_bytes(self) -> int:
+    def held_bytes(self, maybe_yield: MaybeYield) -> int:
         return sum(map(len, self._left))
 
     def fail(self, error: NewError) -> None:
@@ -144,6 +145,9 @@ class FeedCursor:
             if len(env.feeds) == 1:
                 env.feeds[0].limit_chunk(max_rows - len(items), max_bytes - size)
             texts = self._stream.texts(env)
+            for feed in env.feeds:
+                if feed.notice:
+                    _require_notice(feed, texts or [])
             if texts is None:
                 last = Response(SEQUENCE, items, self._notes())
                 self.close()
@@ -159,7 +163,7 @@ class FeedCursor:
         for feed in env.feeds:
             feed.last_sent_s, feed.ends_response = now_s, False
             if feed.state is not None:
-                IDLE_CURSORS[self] = object()
+                IDLE_CURSORS[self] = Pause()
         if env.state is not None:
             env.end_state()
         return Response(PARTIAL, items, self._notes(), cursor=self)
@@ -206,6 +210,16 @@ class FeedCursor:
             finally:
                 for feed in feeds:
                     feed.watch_half_full(None)
+
+
+def _require_notice(feed: FeedStream, texts: list[bytes]) -> None:
+    """The notice is an ordinary element, as in RethinkDB, so `changes()["new_val"]` or a filter would remove it."""
+    notice, feed.notice = feed.notice, ""
+    if not any(notice.encode() in text for text in texts):
+        raise ReqlResourceLimitError(
+            f"{notice}  The terms after `changes` have removed that notice, so the changefeed was closed.  "
+            "Open it again, and read it faster."
+        )
 
 
 def _is_any_ready(feeds: list[FeedStream]) -> bool:

@@ -33,11 +33,6 @@ def apply_to_row(env: Env, operations: list[Operation], row: Any) -> Rows:
     return rows
 
 
-def skipped_element(count: int) -> dict[str, str]:
-    """Builds the element that reports dropped changes."""
-    return {"error": f"Changefeed cache over array size limit, skipped {count} elements."}
-
-
 class FeedOptions(NamedTuple):
     """The optargs of `changes`.
 
@@ -77,11 +72,14 @@ class FeedOptions(NamedTuple):
 class FeedStream(Stream):
     """Base class of feeds: emits states, initial values, then changes. `note` is its response note.
 
-    `state` is the retained state of its initial values, until they are read.
+    Attributes:
+        state: The retained state of its initial values, until they are read.
+        notice: The text about dropped changes, until the cursor has seen it pass the later terms.
     """
 
     note = SEQUENCE_FEED
     state: ReadState | None = None
+    notice = ""
 
     def __init__(self, env: Env, feed: Subscription, options: FeedOptions) -> None:
         super().__init__(is_infinite=True)
@@ -135,7 +133,8 @@ class FeedStream(Stream):
 
     def _report_overflow(self, env: Env, skipped: int) -> Rows:
         """Returns the elements that stand for changes which were dropped."""
-        return [skipped_element(skipped)]
+        self.notice = f"Changefeed cache over array size limit, skipped {skipped} elements."
+        return [{"error": self.notice}]
 
     def _begin(self, env: Env) -> Rows:
         """Emits the first state and starts reading initial values, if requested."""
@@ -298,7 +297,7 @@ class PolledFeed(FeedStream):
         later = self._differences(env)
         found, self._found = self._found, []
         skipped, self._skipped = self._skipped, 0
-        return [*([skipped_element(skipped)] if skipped else []), *found, *later]
+        return [*(self._report_overflow(env, skipped) if skipped else []), *found, *later]
 
     def _differences(self, env: Env) -> Rows:
         """Rereads the rows and returns the changes. Returns [] if a newer read has reported them meanwhile."""

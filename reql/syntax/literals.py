@@ -121,6 +121,34 @@ def mixed_containers(raw: Any, maybe_yield: Callable[[], object]) -> set[int]:
     return found
 
 
+def count_terms(raw: Any, maybe_yield: Callable[[], object]) -> int:
+    """Returns the number of terms in a raw tree, or 0 for a literal. A literal argument counts as one term."""
+    visited = 0
+
+    def count(raw: Any) -> int:
+        nonlocal visited
+        if raw.__class__ is dict:
+            children, is_call = list(raw.values()), False
+        elif len(raw) < 2 or raw[0] in (Term.DATUM, Term.VAR) or raw[1].__class__ is not list:
+            return 1
+        else:
+            children, is_call = raw[1], raw[0] != _MAKE_ARRAY
+            if len(raw) > 2 and raw[2].__class__ is dict:
+                children = [*children, *raw[2].values()]
+        terms = literals = 0
+        for child in children:
+            visited += 1
+            if not visited % VALUES_PER_YIELD:
+                maybe_yield()
+            if (child.__class__ is dict or isinstance(child, list)) and (inner := count(child)):
+                terms += inner
+            else:
+                literals += 1
+        return 1 + terms + literals if terms or is_call else 0
+
+    return count(raw) if raw.__class__ is dict or raw.__class__ is list else 0
+
+
 def is_make_array(raw: list[Any]) -> bool:
     return len(raw) == 2 and raw[0] == _MAKE_ARRAY and raw[1].__class__ is list
 

@@ -40,7 +40,8 @@ END_CHARACTERS: Final = 80
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
 _CONFLICT_RULES: Final = ("error", "replace", "update")
 _LABEL: Final = re.compile(r"[\w /#-]{1,60}")
-_FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}(?:[ ._-]?[^\W\d_]{1,24}){0,4}_?\d{0,4}")
+# The runs are possessive, or a long word that does not match would be divided in every possible way.
+_FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}+(?:[ ._-]?[^\W\d_]{1,24}+){0,4}_?\d{0,4}")
 
 FormatValue = Callable[[Any], str]
 

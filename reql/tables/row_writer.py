@@ -260,7 +260,8 @@ class RowWriter:
         self._runs_functions = self._has_unique  # then the time of a row is not bounded by its size
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
-        self._hook = write_hook(env, source) if use_hook else None
+        self._uses_hook = use_hook and env.world.runs_write_hooks
+        self._hook: dict[str, Any] | None = None  # the table's, when the last batch began
         self._batch: RowBatch | None = None  # the open one
         self._pending: dict[bytes, bytes | None] = {}  # its rows
         self._fibers = env.fibers  # `env` has a stand-in while a batch is open
@@ -295,7 +296,8 @@ class RowWriter:
             return
         self._limit.until_s = 0.0
         try:
-            if self._attempt(key, update, old_text, self._hook):
+            hook = None if self._hook is None else _cached_hook(env, self._table_id, self._hook)
+            if self._attempt(key, update, old_text, hook):
                 return
         except NeedsYield:  # `update` has no side effects, so it can start again
             self._write_yielding(key, update)
@@ -306,25 +308,25 @@ class RowWriter:
         """Computes a row outside a batch, where the fiber may yield. Other writers of the row wait meanwhile."""
         env = self._env
         self._leave_batch()
-        # The cached hook serves all queries, so its variables would not survive a yield.
-        hook = self._hook and _compile_hook(self._source)
         with env.data.reservations.holding((self._table_id, key), env.fibers.wait_for):
             while True:
                 self._begin()
                 old_text = env.data.get_pending(self._table_id, key)
                 self._end_batch()
                 began_s = env.world.seconds()
-                if self._attempt(key, update, old_text, hook):
+                # The cached hook serves all queries, so its variables would not survive a yield.
+                if self._attempt(key, update, old_text, None if self._hook is None else _compile_hook(self._hook)):
                     break
                 self._leave_batch()
         # The next row is probably like this one, and should not spend its time limit in vain.
         env.may_be_slow_per_row = env.world.seconds() - began_s > MAX_ROW_S
 
     def _reopen(self, key: bytes, old_text: bytes | None) -> bool:
-        """Opens a batch for a row that was computed outside one. Returns whether the row is still as it was read."""
+        """Opens a batch for a row that was computed outside one. Returns whether it and the hook are unchanged."""
         self._env.fibers.maybe_yield()
+        hook = self._hook
         self._begin()
-        return self._env.data.get_pending(self._table_id, key) == old_text
+        return self._hook == hook and self._env.data.get_pending(self._table_id, key) == old_text
 
     def _attempt(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> bool:
         """Computes a row, and adds it to the batch. Returns False if it has to be read and computed again."""
@@ -392,6 +394,8 @@ class RowWriter:
             raise self._dropped_error() from None
         self.require_permission()
         self._batch, self._pending = batch, batch.rows
+        if self._uses_hook:
+            self._hook = batch.hook
         self._fibers, env.fibers = env.fibers, self._limit
         self._budget = CpuBudget(MAX_BATCH_S, env.world.cpu_seconds)
         return batch
@@ -458,8 +462,8 @@ class RowWriter:
 
     @property
     def may_insert_new(self) -> bool:
-        """Whether `insert_new` is allowed: there is no write hook, and changes are not returned."""
-        return self._hook is None and not self._stats.return_changes
+        """Whether `insert_new` is worth a try: there is no write hook, and changes are not returned."""
+        return not (self._uses_hook and self._source.table.write_hook) and not self._stats.return_changes
 
     def read_ahead(self, keys: list[bytes]) -> None:
         """Reads the rows for the next writes in one call."""
@@ -480,7 +484,7 @@ class RowWriter:
                 self._prefetch_row(key)
             batch = self._batch or self._begin()
             old_text = self._old_text(key)
-        if old_text is not None:
+        if old_text is not None or self._hook is not None:
             return False
         stats = self._stats
         stats.was_used = True
@@ -558,20 +562,15 @@ class RowWriter:
                 env.fibers.maybe_yield()  # nor need that have waited
 
 
-def write_hook(env: Env, source: StoredTable) -> Func | None:
-    """Returns a table's compiled write hook, if this server runs hooks. It is cached in the catalog."""
-    table = source.table
-    if table.write_hook is None or not env.world.runs_write_hooks:
-        return None
-    cache: dict[int, Func] = env.data.catalog.compiled_hooks
-    hook = cache.get(table.table_id)
-    if hook is None:
-        hook = cache[table.table_id] = _compile_hook(source)
-    return hook
+def _cached_hook(env: Env, table_id: int, hook: dict[str, Any]) -> Func:
+    """Returns the compiled form of a table's hook, which may be in the log and not yet in the catalog."""
+    cache: dict[int, tuple[dict[str, Any], Func]] = env.data.catalog.compiled_hooks
+    if table_id not in cache or cache[table_id][0] is not hook:
+        cache[table_id] = hook, _compile_hook(hook)
+    return cache[table_id][1]
 
 
-def _compile_hook(source: StoredTable) -> Func:
+def _compile_hook(hook: dict[str, Any]) -> Func:
     from rewinddb.reql.compilation.index_functions import compile_function  # deferred to avoid an import cycle
 
-    assert source.table.write_hook is not None
-    return compile_function(source.table.write_hook["function"])
+    return compile_function(hook["function"])

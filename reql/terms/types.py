@@ -54,10 +54,10 @@ NON_DATUM_TYPE_NAMES: Final = frozenset(
     }
 )  # fmt: skip
 _NUMBER: Final = re.compile(
-    r"\s*[+-]?(\d+\.?\d*([eE][+-]?\d+)?|\.\d+([eE][+-]?\d+)?|inf(inity)?|nan)\Z", re.I | re.ASCII
+    r"\s*[+-]?(\d++\.?\d*+([eE][+-]?\d+)?|\.\d+([eE][+-]?\d+)?|inf(inity)?|nan)\Z", re.I | re.ASCII
 )
 MAX_EXACT_DIGITS: Final = 15  # integers with this many digits are always exact
-_HEX: Final = re.compile(r"\s*[+-]?0x([0-9a-f]+\.?[0-9a-f]*|\.[0-9a-f]+)(p[+-]?\d+)?\Z", re.I | re.ASCII)
+_HEX: Final = re.compile(r"\s*[+-]?0x([0-9a-f]++\.?[0-9a-f]*+|\.[0-9a-f]+)(p[+-]?\d+)?\Z", re.I | re.ASCII)
 
 
 def value_type_name(env: Env, value: Any) -> str:

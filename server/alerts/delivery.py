@@ -38,6 +38,7 @@ from rewinddb.server.alerts.messages import (
 log = logging.getLogger("rewinddb.server")
 
 TIMEOUT_S: Final = 15.0
+SMTP_REPLY_S: Final = 300.0  # twice that for the message itself (RFC 5321, section 4.5.3.2)
 MAX_RESPONSE_BYTES: Final = 1 << 20
 MAX_ERROR_LENGTH: Final = 200  # characters shown of an error response
 OK: Final = range(200, 300)
@@ -74,6 +75,21 @@ class _RateLimited(DeliveryFailed):
     wait_s = 1.0
 
 
+class _Smtp(smtplib.SMTP):
+    """Its `timeout` applies only to connecting. Spam filters delay the greeting, and the reply to a message."""
+
+    reply_s: float | None = None
+
+    def getreply(self) -> tuple[int, bytes]:
+        if self.sock is not None:
+            self.sock.settimeout(self.reply_s or SMTP_REPLY_S)
+        return super().getreply()
+
+
+class _SmtpOverTls(_Smtp, smtplib.SMTP_SSL):
+    pass
+
+
 def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
     """Notifies a target of alerts. Blocks. Raises DeliveryFailed.
 
@@ -102,8 +118,8 @@ def _send_together(
     if target.kind == MAIL:
         _send_mail(target, source, alerts, delivered)
     elif target.kind == SLACK:
-        for number, message in enumerate(chat_messages(source, alerts, chat_length)):
-            _outlasting_rate_limit(partial(post, target.url, {"text": message.text}), MAX_WAITS if number else 0)
+        for message in chat_messages(source, alerts, chat_length):
+            _outlasting_rate_limit(partial(post, target.url, {"text": message.text}))
             delivered.update(message.completes)
     else:  # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped
         for batch in [[alert] for alert in alerts] if target.kind == PAGERDUTY else [alerts]:
@@ -137,9 +153,9 @@ def _send_separately(
         raise refusals[-1]
 
 
-def _outlasting_rate_limit(post: Callable[[], None], waits: int) -> None:
+def _outlasting_rate_limit(post: Callable[[], None]) -> None:
     """A later attempt would begin with the first part of a long message, and meet the limit at the same place."""
-    for _ in range(waits):
+    for _ in range(MAX_WAITS):
         try:
             return post()
         except _RateLimited as error:
@@ -215,13 +231,14 @@ def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notifi
     port = parts.port or (SUBMISSION_PORT if user and parts.scheme == "smtp" else SMTP_PORTS[parts.scheme])
     try:
         context = _tls_context(parts.hostname or "", expand_home(target.tls_ca_file), bool(user))
-        connect = partial(smtplib.SMTP_SSL, context=context) if parts.scheme == "smtps" else smtplib.SMTP
+        connect = partial(_SmtpOverTls, context=context) if parts.scheme == "smtps" else _Smtp
         with connect(parts.hostname or "", port, timeout=TIMEOUT_S) as server:
             server.ehlo()
             if parts.scheme == "smtp" and (user or (target.starttls and server.has_extn("starttls"))):
                 server.starttls(context=context)  # fails if it is not offered, so no password is sent in clear
             if user:
                 _log_in(server, user, _read_password(target.password_file))
+            server.reply_s = 2 * SMTP_REPLY_S
             refused = server.send_message(build_email(target, source, alerts))
     except smtplib.SMTPResponseException as error:
         reason = (

@@ -9,7 +9,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from email.message import EmailMessage
-from email.utils import format_datetime, make_msgid
+from email.utils import format_datetime
+from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from msgspec.structs import replace
@@ -172,14 +173,16 @@ def _cluster_of(source: AlertSource, alert: Notification) -> str:
 def alertmanager_alerts(source: AlertSource, alert: Notification) -> Iterator[Json]:
     """Alertmanager identifies an alert by its labels, so a change of severity ends one alert and begins another."""
     if alert.replaces_severity:
-        now_ms = int(1000 * datetime.now(UTC).timestamp())
-        ended = replace(alert, critical=not alert.critical, since_ms=min(alert.since_ms, now_ms), until_ms=now_ms)
-        yield _alertmanager_alert(source, ended)
+        yield _alertmanager_alert(source, replace(alert, critical=not alert.critical, until_ms=alert.since_ms))
     yield _alertmanager_alert(source, alert)
 
 
 def _alertmanager_alert(source: AlertSource, alert: Notification) -> Json:
-    """Builds one alert. Its labels do not depend on which member leads."""
+    """Builds one alert. Its labels do not depend on which member leads.
+
+    A resolution ends at the alert's start. Any later time may still be in the future by Alertmanager's clock, and then
+    it keeps the end of the earlier message, which is a day away.
+    """
     expires = datetime.now(UTC) + ALERTMANAGER_TTL
     return {
         "labels": {
@@ -190,7 +193,7 @@ def _alertmanager_alert(source: AlertSource, alert: Notification) -> Json:
         },
         "annotations": {"summary": _summary(alert), "description": alert.description},
         "startsAt": format_time(alert.since_ms),
-        "endsAt": expires.isoformat() if alert.until_ms is None else format_time(max(alert.until_ms, alert.since_ms)),
+        "endsAt": expires.isoformat() if alert.until_ms is None else format_time(alert.since_ms),
     }
 
 
@@ -203,12 +206,19 @@ def build_email(target: AlertTarget, source: AlertSource, alerts: Sequence[Notif
     message["From"] = target.mail_from
     message["To"] = ", ".join(target.mail_to)
     message["Date"] = format_datetime(datetime.now(UTC))
-    message["Message-ID"] = make_msgid(domain=target.mail_from.rpartition("@")[2] or None)
+    message["Message-ID"] = _message_id(target, source, alerts)
     message["Auto-Submitted"] = "auto-generated"
     parts = [_paragraph(alert) for alert in _listed(alerts)]
     end = f"Server {source.server} of the RewindDB cluster {source.cluster_id}. `rewinddb status` lists its issues."
     message.set_content("\n\n".join([*parts, *_overflow_line(alerts), "-- \n" + end]) + "\n")
     return message
+
+
+def _message_id(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> str:
+    """A repeated attempt has the same ID, so that a mailbox can drop the copy of a message that had arrived."""
+    states = [(alert.id, alert.since_ms, alert.until_ms, alert.critical, alert.description) for alert in alerts]
+    digest = sha256(repr((source.cluster_id, target.name, states)).encode()).hexdigest()[:32]
+    return f"<{digest}@{target.mail_from.rpartition('@')[2].rstrip('>') or 'rewinddb'}>"
 
 
 def _paragraph(alert: Notification) -> str:

@@ -10,7 +10,7 @@
     listener, links, network, startup_ports     the cluster port and connections to the other members
     member_status, shared_status                status reports
     progress, link_delays, elections            what a member measures for its report
-    health, slow_leader, leadership_transfer    the judgement of those reports, and stepping down
+    health, leadership_transfer                 the judgement of those reports, and stepping down
     snapshots, snapshot_files                   Raft snapshots
     cluster_evaluator                           whether a query may run on this member
     servers                                     the members as RethinkDB's system tables show them

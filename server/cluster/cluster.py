@@ -53,7 +53,6 @@ from rewinddb.server.cluster.members import (
     split_address,
 )
 from rewinddb.server.cluster.progress import WINDOW_S, ProgressMonitor
-from rewinddb.server.cluster.slow_leader import is_much_faster
 from rewinddb.server.data.disk_space import Disk
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
@@ -113,6 +112,7 @@ class Cluster:
         on_disk_status: Called when another member reports a full disk.
         health: This member's, as of the last second.
         is_withdrawn: It is not ready for clients, because it would delay them and another member would not.
+        could_be_ready: Returns whether it is ready apart from that.
     """
 
     def __init__(
@@ -149,6 +149,7 @@ class Cluster:
         self.elections = ElectionCounter(reactor.seconds)
         self.health = Health("ok")
         self.is_withdrawn = False
+        self.could_be_ready: Callable[[], bool] = lambda: False
         self._progress = progress
         self._node = node
         self._catalog = catalog
@@ -341,6 +342,7 @@ class Cluster:
             unlinked_s=self._unlinked_ticks,
             recent_elections=self.elections.recent(),
             disk=self._disk.usage,
+            is_ready=self.could_be_ready(),
         )
 
     def status_of(self, member_id: int) -> MemberStatus | None:
@@ -567,18 +569,18 @@ class Cluster:
                 log.warning("this member's health is `%s`: %s", health.label, health.description)
             elif before.problem:
                 log.info("this member is healthy again")
-        self.is_withdrawn = health.delays_clients and self._hears_sound_member(view)
+        self.is_withdrawn = health.delays_clients and self._has_substitute(view)
         core = self._node.core
         defers = health.is_unfit and any(judge(voter, view).is_sound for voter in view.voters)
         core.campaign_delay_ticks = UNFIT_DELAY_TIMEOUTS * core.config.election_ticks if defers else 0
         if core.is_leader and not self.is_sole_voter:
             self._step_down_if_unfit(view)
 
-    def _hears_sound_member(self, view: ClusterView) -> bool:
+    def _has_substitute(self, view: ClusterView) -> bool:
         """Unlike `status_of`, this needs no outgoing link, which may be the very problem."""
         heard = {one: status for one in self._node.core.others if (status := self._member_statuses.of(one))}
         view = replace(view, statuses={**view.statuses, **heard})
-        return any(judge(one, view).is_sound and not status.is_stopping for one, status in heard.items())
+        return any(judge(one, view).takes_clients for one in heard)
 
     def _step_down_if_unfit(self, view: ClusterView) -> None:
         health = self.health
@@ -587,10 +589,8 @@ class Cluster:
             self.step_down(health.problem, sound, SLOW_DRAIN_TIMEOUT_S if health.label == SLOW else 0)
         elif health.is_unfit:
             self.step_down(health.problem)
-        elif self._progress.is_slow_leader and self._reactor.seconds() - self._stepped_down_s >= WINDOW_S:
-            own = view.statuses[self.member_id]
-            if faster := [one for one, status in view.statuses.items() if is_much_faster(status, own)]:
-                self.step_down("it is slow most of the time", faster, SLOW_DRAIN_TIMEOUT_S)
+        elif health.faster_members and self._reactor.seconds() - self._stepped_down_s >= WINDOW_S:
+            self.step_down("it is slow most of the time", health.faster_members, SLOW_DRAIN_TIMEOUT_S)
 
     def step_down(
         self, reason: str, candidates: Collection[int] | None = None, drain_s: float = WRITE_DRAIN_TIMEOUT_S

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 
 from rewinddb.consensus.tracker import Progress
-from rewinddb.server.cluster.health_labels import DAMAGED, DISK_LOW, SLOW, STALLED, UNREACHABLE, WITHOUT_QUORUM
+from rewinddb.server.cluster.health_labels import DAMAGED, DISK_NEARLY_FULL, SLOW, STALLED, UNREACHABLE, WITHOUT_QUORUM
 from rewinddb.server.cluster.member_status import MemberStatus
 from rewinddb.server.cluster.progress import MOST_S, SLOW_SYNC_S, WINDOW_S, Cause
 
@@ -21,6 +21,8 @@ WORKING_STALL_MS: Final = 30_000  # a bulk load makes writes wait for compaction
 SLOW_LINK_MS: Final = 1000  # round trip
 UNLINKED_S: Final = 3  # a member that starts hears the leader a moment before it has connected
 MIN_ADVANTAGE: Final = 3  # a slow member yields only to one that is slow this many times less often
+MIN_MEASURED_S: Final = 5  # before a member that has started counts as sound
+MAX_SUCCESSOR_STALL_MS: Final = 1000.0  # longer stalls skip ticks, so the slow seconds understate them
 
 _REMEDIES: Final = {
     Cause.DISK: "Check its disk, and move the server to a sound one.",
@@ -39,12 +41,16 @@ class Health(NamedTuple):
         cause: Set if the member holds up writes or clients. It then has the issue `member_stalled`.
         is_sound: It has no problem, and shows no sign of one. Only such a member takes over from another: if all disks
             slow down together, the first member to notice must not hand over to the second.
+        takes_clients: It is sound, and ready for clients. Another member withdraws only in favour of such a one.
+        faster_members: If it is healthy but a slow leader, for which every write waits, those that are much faster.
     """
 
     label: str
     problem: str = ""
     cause: Cause | None = None
     is_sound: bool = False
+    takes_clients: bool = False
+    faster_members: tuple[int, ...] = ()
 
     @property
     def is_unfit(self) -> bool:
@@ -98,12 +104,27 @@ def judge(member: int, view: ClusterView) -> Health:
     # A full disk also stops the log, but has its own issue, and its member still serves reads.
     if not status.is_disk_full and (delayed := _delay(member, status, view)) is not None:
         return delayed
-    if status.is_disk_low:
-        return Health(DISK_LOW, "its disk is nearly full")
+    if status.is_disk_nearly_full:
+        return Health(DISK_NEARLY_FULL, "its disk is nearly full")
     progress = status.progress
     is_waiting = progress.wait_ms > 0 and progress.waits_for != Cause.QUORUM
-    is_sound = not is_waiting and not status.unlinked_s and progress.lost_seconds * MIN_ADVANTAGE < MOST_S
-    return Health("building indexes" if status.indexes_waiting else "ok", is_sound=is_sound)
+    is_measured = progress.measured_seconds >= MIN_MEASURED_S
+    is_rarely_slow = progress.lost_seconds * MIN_ADVANTAGE * WINDOW_S < MOST_S * progress.measured_seconds
+    is_sound = is_measured and is_rarely_slow and not is_waiting and not status.unlinked_s
+    others = view.statuses.items() if progress.is_slow_leader else ()
+    return Health(
+        "building indexes" if status.indexes_waiting else "ok",
+        is_sound=is_sound,
+        takes_clients=is_sound and status.is_ready and not status.is_stopping,
+        faster_members=tuple(one for one, other in others if _is_much_faster(other, status)),
+    )
+
+
+def _is_much_faster(other: MemberStatus, leader: MemberStatus) -> bool:
+    """An occasional stall does not disqualify a member, since any busy machine has them."""
+    if other.progress.measured_seconds < MIN_MEASURED_S or max(other.stall_ms, other.sync_ms) >= MAX_SUCCESSOR_STALL_MS:
+        return False
+    return other.slow_seconds * MIN_ADVANTAGE * WINDOW_S <= leader.slow_seconds * other.progress.measured_seconds
 
 
 def _delay(member: int, status: MemberStatus, view: ClusterView) -> Health | None:

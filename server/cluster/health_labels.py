@@ -3,9 +3,9 @@
 from typing import Final
 
 UNREACHABLE: Final = "unreachable"
-DISK_LOW: Final = "disk nearly full"
+DISK_NEARLY_FULL: Final = "disk nearly full"
 DAMAGED: Final = "damaged"
 STALLED: Final = "stalled"
 SLOW: Final = "slow"
 WITHOUT_QUORUM: Final = "waiting for a quorum"
-PROBLEMS: Final = (UNREACHABLE, DISK_LOW, DAMAGED, STALLED, SLOW, WITHOUT_QUORUM)
+PROBLEMS: Final = (UNREACHABLE, DISK_NEARLY_FULL, DAMAGED, STALLED, SLOW, WITHOUT_QUORUM)

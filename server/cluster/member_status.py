@@ -30,7 +30,7 @@ class MemberStatus(msgspec.Struct, array_like=True):
     last_index: int = 0
     stall_ms: float = 0.0
     free_bytes: int = 0
-    is_disk_low: bool = False
+    is_disk_nearly_full: bool = False
     """Also if writes fail for lack of space, whatever the file system reports as free."""
     indexes_waiting: int = 0
     connected: list[int] = []
@@ -59,6 +59,8 @@ class MemberStatus(msgspec.Struct, array_like=True):
     disk: DiskUsage | None = None
     probe: Probe | None = None
     """Set only in a message."""
+    is_ready: bool = True
+    """It would pass the readiness probe if it had not withdrawn."""
 
     @property
     def is_damaged(self) -> bool:

@@ -54,6 +54,8 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
         wait_ms, waits_for: How long the oldest unapplied entry has waited without progress, and for which `Cause`.
         is_engine_working: The storage engine is writing or reading files, as in a compaction that writes wait for.
         lost_seconds, lost_to: The most of the last WINDOW_S seconds that were lost to one `Cause`, and to which.
+        measured_seconds: How many of those seconds it has been running.
+        is_slow_leader: It was a slow leader in most of them.
     """
 
     wait_ms: int = 0
@@ -61,6 +63,8 @@ class Progress(msgspec.Struct, array_like=True, frozen=True):
     is_engine_working: bool = False
     lost_seconds: int = 0
     lost_to: str = ""
+    measured_seconds: int = WINDOW_S
+    is_slow_leader: bool = False
 
 
 class _Second(NamedTuple):
@@ -91,7 +95,7 @@ class ProgressMonitor:
         seconds: MonotonicClock,
         cpu_seconds: Callable[[], float] = time.thread_time,
     ) -> None:
-        self.progress = Progress()
+        self.progress = Progress(measured_seconds=0)
         self._node = node
         self._store = store
         self._newest_stall_ms = newest_stall_ms
@@ -114,11 +118,6 @@ class ProgressMonitor:
         """How many seconds of the last minute were slow."""
         return sum(map(_IS_SLOW, self._history))
 
-    @property
-    def is_slow_leader(self) -> bool:
-        """Whether this member was a slow leader in most of the last WINDOW_S seconds."""
-        return sum(one.is_slow and one.was_leader for one in islice(reversed(self._history), WINDOW_S)) >= MOST_S
-
     def tick(self) -> None:
         now_s, cpu_s = self._seconds(), self._cpu_seconds()
         elapsed_s, used_s = now_s - self._ticked_s, cpu_s - self._cpu_s
@@ -134,7 +133,8 @@ class ProgressMonitor:
             self._wait_s += min(elapsed_s, MAX_STEP_S / 2)
             if step[0] is Cause.ENGINE:
                 self._activity.append(self._engine_activity())
-        lost = Counter(one.lost_to for one in islice(reversed(self._history), WINDOW_S) if one.lost_to)
+        window = list(islice(reversed(self._history), WINDOW_S))
+        lost = Counter(one.lost_to for one in window if one.lost_to)
         lost_to = max(lost, key=lost.__getitem__, default=None)
         self.progress = Progress(
             wait_ms=round(1000 * self._wait_s),
@@ -142,6 +142,8 @@ class ProgressMonitor:
             is_engine_working=any(one != self._activity[0] for one in self._activity),
             lost_seconds=0 if lost_to is None else lost[lost_to],
             lost_to=lost_to or "",
+            measured_seconds=len(window),
+            is_slow_leader=sum(one.is_slow and one.was_leader for one in window) >= MOST_S,
         )
 
     def _last_second(self, is_starved: bool) -> _Second:

@@ -261,7 +261,8 @@ class _AttemptBatch(RowBatch):
     __slots__ = ("_attempt", "_query")
 
     def __init__(self, attempt: Attempt, table_id: int, query: WritingQuery) -> None:
-        super().__init__(table_id, None)
+        table = attempt.catalog.tables.get(table_id)  # an attempt is repeated if that changes
+        super().__init__(table_id, None, None if table is None else table.write_hook)
         self._attempt = attempt
         self._query = query
 

@@ -137,6 +137,8 @@ class CommitGate:
             check = self._row_check(table_id)
         except ReqlOpFailedError:
             raise WriteDeclined from None
+        if self._pending.catalog.tables[table_id].write_hook is not None:
+            raise WriteDeclined
         if table_id in self._reserved or (check is not None and check.claim(key, old, new) is not None):
             raise WriteDeclined
         self._open = None
@@ -203,7 +205,7 @@ class GatedBatch(RowBatch):
     __slots__ = ("_gate", "_query", "_unpacked")
 
     def __init__(self, gate: CommitGate, table_id: int, check: RowCheck | None, query: WritingQuery | None) -> None:
-        super().__init__(table_id, check)
+        super().__init__(table_id, check, gate._pending.catalog.tables[table_id].write_hook)
         self._gate = gate
         self._query = query
         self._unpacked: list[Effect] | None = None

@@ -1,6 +1,6 @@
 """Measures a disk, and defines the order in which its space is reclaimed.
 
-No other module asks the file system for free space, or compares it with a threshold of its own. From the top:
+No other module asks the file system for free space. The levels are, from the top:
 
     `warning`       the issue `disk_low` appears, the kept tables of routine drops are released, and idle cursors
                     lose the replaced files that they keep
@@ -139,9 +139,12 @@ def measure(directory: Path) -> Space:
 
 
 def lacks_inodes(directory: Path) -> bool:
-    """Whether no more files can be created there, however many bytes are free. Raises OSError."""
+    """Whether no more files can be created there, although bytes are free. Raises OSError.
+
+    btrfs reports no inodes at all, CephFS -1 free ones, and ZFS as many as its free bytes could hold.
+    """
     disk = os.statvfs(directory)
-    return disk.f_files > 0 and disk.f_favail < MIN_INODES  # btrfs, which has no limit, reports no inodes at all
+    return disk.f_files > 0 and 0 <= disk.f_favail < MIN_INODES and disk.f_bavail * disk.f_frsize >= MIN_INODES << 16
 
 
 def spare_bytes(directory: Path) -> int:
@@ -160,7 +163,8 @@ def compaction_room_bytes(directory: Path) -> int:
 class Disk:
     """The disk of a running server. It tells each user of the space how much it may keep.
 
-    Every answer comes from `_measure`, which logs the warning. So nothing is deleted for lack of space before that.
+    Every answer comes from `_measure`, which logs the warning. Only for a snapshot or a drop that does not fit
+    is history deleted before that (`disk_monitor`).
 
     Attributes:
         usage: What takes the space. Each component enters its own part.

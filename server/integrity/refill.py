@@ -64,7 +64,7 @@ class Refills:
         """A member that can supply the rows: the previous choice, or else preferably the leader."""
         cluster, needed = self._server.cluster, self._server.machine.applied_index
         sound = {
-            member: (status.applied_index >= needed or member == cluster.leader_id, not status.is_disk_low)
+            member: (status.applied_index >= needed or member == cluster.leader_id, not status.is_disk_nearly_full)
             for member in {*self._server.node.core.others, cluster.leader_id or 0}
             if self._links.is_linked(member) and (status := cluster.status_of(member)) and not status.is_damaged
         }

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine, Iterator
+from copy import copy
 from typing import Any, Final, Generic, Self, TypeVar
 from uuid import uuid4
 
@@ -79,6 +80,10 @@ class JobDocument(Document, frozen=True, kw_only=True):
         """Returns the error of a job that ends in this state. Subclasses add what it has changed nevertheless."""
         return reason
 
+    def describe_interruption(self, reason: str) -> str:
+        """Like `describe_failure`, for a job that has lost its leader."""
+        return self.describe_failure(reason)
+
     def may_overtake(self, earlier: Self) -> bool:
         """Whether it may run before an earlier job, if that was postponed."""
         return True
@@ -93,6 +98,18 @@ def job_collections(catalog: Catalog) -> list[str]:
     return [name for name, rows in catalog.system.items() if rows and all(map(is_job, rows.values()))]
 
 
+class Interrupted(RewindError):
+    """A job has lost its leader. It is resumed or repeated, if its kind allows that."""
+
+
+class SteppedDown(Interrupted):
+    """The server that ran a job has stopped leading. It may lead again by the time the job ends."""
+
+
+class Postponed(RewindError):
+    """A job is queued again, which does not count as an attempt."""
+
+
 class JobDeleted(RewindError):
     """A job's row was deleted before it finished."""
 
@@ -101,8 +118,9 @@ class Job(Generic[JobT]):
     """A running job.
 
     Attributes:
-        cancelled: the reason why it was cancelled, or "".
-        is_deleted: whether that reason is the deletion of its row.
+        cancellation: the reason why it was cancelled.
+        failure: the error with which it has ended.
+        is_deleted: whether it was cancelled by the deletion of its row.
         on_cancel: set by the work in order to be interrupted; called with the reason.
         can_cancel: False from the point of no return on.
         has_overtaken: whether an earlier job is queued behind it.
@@ -112,7 +130,8 @@ class Job(Generic[JobT]):
     def __init__(self, row: JobT, queue: JobQueue[JobT], began_s: float) -> None:
         self.id = row.id
         self.began_s = began_s
-        self.cancelled = ""
+        self.cancellation: RewindError | None = None
+        self.failure: Exception | None = None
         self.is_deleted = False
         self.on_cancel: Callable[[str], None] | None = None
         self.can_cancel = True
@@ -121,6 +140,11 @@ class Job(Generic[JobT]):
         self.is_stored = False  # whether the log has its state as running
         self._row = row
         self._queue = queue
+
+    @property
+    def cancelled(self) -> str:
+        """The message of `cancellation`, or ""."""
+        return "" if self.cancellation is None else str(self.cancellation)
 
     @property
     def row(self) -> JobT:
@@ -139,8 +163,8 @@ class Job(Generic[JobT]):
     def check_cancelled(self) -> None:
         """Raises RewindError if the job was cancelled."""
         self._queue.cancel_if_lost(self, self._queue.documents.catalog())
-        if self.cancelled:
-            raise RewindError(self.cancelled)
+        if self.cancellation is not None:
+            raise copy(self.cancellation)
 
     async def wait_for(self, work: Deferred[T] | Coroutine[Any, Any, T], *, keeps_running: bool = False) -> T:
         """Returns the result of `work`. Raises RewindError as soon as the job is cancelled.
@@ -167,16 +191,16 @@ class Job(Generic[JobT]):
         self.check_cancelled()
         self.can_cancel = False
 
-    def cancel(self, reason: str) -> None:
-        if self.can_cancel and not self.cancelled:
-            self.cancelled = reason
+    def cancel(self, reason: RewindError) -> None:
+        if self.can_cancel and self.cancellation is None:
+            self.cancellation = reason
             if self.on_cancel is not None:
-                self.on_cancel(reason)
+                self.on_cancel(self.cancelled)
 
     def postpone(self) -> None:
         """Interrupts the job and queues it again, if another can then run. It may overtake no job from now on."""
         if self._queue.note_postponed(self.id):
-            self.cancel(POSTPONED)
+            self.cancel(Postponed(POSTPONED))
 
     def record(self, row: JobT, catalog: Catalog) -> list[Effect]:
         """Returns the effects that store the job's progress. Raises RewindError if the job was cancelled.
@@ -196,7 +220,7 @@ class Job(Generic[JobT]):
     def _require_row(self, catalog: Catalog) -> None:
         self._queue.cancel_if_lost(self, catalog)
         if self.cancelled or not self._queue.has_row(self.row, catalog):
-            raise RewindError(self.cancelled or INTERRUPTED)
+            raise copy(self.cancellation) or Interrupted(INTERRUPTED)
 
 
 Work = Callable[[Job[JobT]], Coroutine[Any, Any, JobT]]
@@ -210,8 +234,8 @@ class JobQueue(Generic[JobT]):
         work: runs a job and returns its final document. Raises RewindError on failure.
         describe: returns the event log's row for a finished job.
         is_resumable: whether `work` can resume from a job's committed state.
-        recover: like `work`, for an interrupted job: finds out whether it had succeeded. If not, it raises a
-            RewindError that begins with INTERRUPTED.
+        recover: like `work`, for an interrupted job: finds out whether it had succeeded. If not, it raises
+            Interrupted.
     """
 
     def __init__(
@@ -272,7 +296,7 @@ class JobQueue(Generic[JobT]):
         if self._is_stopped or not self.documents.is_leader():
             self._has_recovered = False
             if self.running is not None:
-                self.running.cancel(STEPPED_DOWN)
+                self.running.cancel(SteppedDown(STEPPED_DOWN))
             return
         if not self._has_recovered:
             self._has_recovered = True
@@ -310,7 +334,7 @@ class JobQueue(Generic[JobT]):
         """Called at shutdown. A running job is treated as interrupted after the next startup."""
         self._is_stopped = True
         if self.running is not None:
-            self.running.cancel("The server was stopped.")
+            self.running.cancel(RewindError("The server was stopped."))
 
     def wake_feeds(self) -> None:
         now_s = self.seconds()
@@ -335,7 +359,7 @@ class JobQueue(Generic[JobT]):
     def cancel_if_lost(self, job: Job[JobT], catalog: Catalog) -> None:
         if job.is_stored and job.can_cancel and not self.has_row(job.row, catalog):
             job.is_deleted = self._deletion[0] == job.id or job.id not in catalog.documents(self.collection.name)
-            job.cancel(self._deletion_reason(job.id) if job.is_deleted else STEPPED_DOWN)
+            job.cancel(JobDeleted(self._deletion_reason(job.id)) if job.is_deleted else SteppedDown(STEPPED_DOWN))
 
     def ended(self, job: Job[JobT], row: JobT, error: str | None = None) -> JobT:
         """Returns the final document of a job that ends now."""
@@ -413,7 +437,8 @@ class JobQueue(Generic[JobT]):
                 ended = replace(row, finished=self._now())
             else:
                 continue
-            ensureDeferred(self._end(ended)).addErrback(self._log_crash)
+            failure = None if ended.error is None else Interrupted(INTERRUPTED)
+            ensureDeferred(self._end(ended, failure)).addErrback(self._log_crash)
 
     def _start(self, row: JobT, has_overtaken: bool) -> None:
         self.running = job = Job(replace(row, state=RUNNING, started=self._now()), self, self.seconds())
@@ -433,10 +458,10 @@ class JobQueue(Generic[JobT]):
         try:
             row = await outcome
             may_continue = row is not None
-            if row is not None and row.error == STEPPED_DOWN and self._recover and self.documents.is_leader():
+            if isinstance(job.failure, SteppedDown) and self._recover and self.documents.is_leader():
                 self._has_recovered = False  # this server leads again, and recovers the job as any other leader would
             elif row is not None and not self._is_stopped:
-                may_continue = await self._end(row, job)
+                may_continue = await self._end(row, job.failure, job)
         finally:
             self.running = None
         if not self._is_stopped:
@@ -474,18 +499,20 @@ class JobQueue(Generic[JobT]):
         except Exception as error:
             if not isinstance(error, RewindError):
                 log.exception("a job in %s failed unexpectedly", self.collection.name)
-            return self.ended(job, job.row, job.cancelled or str(error))
+            job.failure = job.cancellation or error
+            return self.ended(job, job.row, str(job.failure))
         return job.outcome or self.ended(job, row)
 
-    async def _end(self, row: JobT, job: Job[JobT] | None = None) -> bool:
+    async def _end(self, row: JobT, failure: Exception | None, job: Job[JobT] | None = None) -> bool:
         """Commits an outcome and notifies its waiters. Returns False if the log refused it.
 
         A `job` that ran here may have committed it already.
         """
         proposed = None if job is None else job.outcome
-        may_retry = (row.error or "").startswith((INTERRUPTED, STEPPED_DOWN)) and (row.attempt or 1) < MAX_ATTEMPTS
-        if row.error == POSTPONED or (self._is_resumable and may_retry):
-            return await self._requeue(row)
+        is_interrupted, is_postponed = isinstance(failure, Interrupted), isinstance(failure, Postponed)
+        may_retry = is_interrupted and (row.attempt or 1) < MAX_ATTEMPTS
+        if is_postponed or (self._is_resumable and may_retry):
+            return await self._requeue(row, row.attempt if is_postponed else (row.attempt or 1) + 1)
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
             nonlocal row
@@ -503,7 +530,8 @@ class JobQueue(Generic[JobT]):
             else:
                 if row.error is not None:
                     committed = stored if stored is not None and self.has_row(row, catalog) else row
-                    row = replace(row, error=committed.describe_failure(row.error))
+                    describe = committed.describe_interruption if is_interrupted else committed.describe_failure
+                    row = replace(row, error=describe(row.error))
                 yield from self.final_effects(row, catalog, may_retry)
             yield from self._trim(row.id, catalog)
             (log.info if row.state == SUCCESSFUL else log.error)("%s", self._describe(row).message)
@@ -527,7 +555,7 @@ class JobQueue(Generic[JobT]):
         for old in finished[: max(len(finished) + 1 - MAX_FINISHED_JOBS, 0)]:
             yield self.collection.delete(old.id)
 
-    async def _requeue(self, row: JobT) -> bool:
+    async def _requeue(self, row: JobT, attempt: int | UnsetType) -> bool:
         """Queues an interrupted or postponed job again, with its committed progress. Returns False if refused."""
 
         def effects(catalog: Catalog) -> Iterator[Effect]:
@@ -535,7 +563,6 @@ class JobQueue(Generic[JobT]):
                 raise NotLeader(STEPPED_DOWN)
             if (stored := self.collection.get(catalog, row.id)) is not None and self.has_row(row, catalog):
                 log.info("queuing %s again: %s", row.name, row.error)
-                attempt = row.attempt if row.error == POSTPONED else (row.attempt or 1) + 1
                 yield self.collection.put(catalog, row.id, replace(stored, state=QUEUED, attempt=attempt))
 
         try:

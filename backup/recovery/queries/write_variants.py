@@ -30,7 +30,8 @@ WINDOW_QUERIES: Final = 1000
 BURST_QUERIES: Final = 50  # of one text in a window; with 16 optional fields, the most common text has 16
 
 _OBJECT: Final = re.compile(r"\{(?:[^{}]++|\{[^{}]*+\})*+\}")
-_NUMBERED: Final = re.compile(r'^[\w /#-]*\d[\w /#-]*(?=: )|(?<=[x)]\()"[^"]*\d"')  # a label, or a field such as u12
+# A label, or a field such as u12.
+_NUMBERED: Final = re.compile(r'^(?=[\w /#-]*\d)[\w /#-]++(?=: )|(?<=[x)]\()"[^"]*\d"')
 
 
 @lru_cache(maxsize=1 << 17)

@@ -36,7 +36,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import WorkerFailed, wait_unless_stalled
-from rewinddb.server.jobs.queue import INTERRUPTED, SUCCESSFUL, Job
+from rewinddb.server.jobs.queue import INTERRUPTED, SUCCESSFUL, Interrupted, Job
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -87,7 +87,7 @@ class BackupRunner:
     async def recover(self, job: Job[BackupJob]) -> BackupJob:
         """Gives an interrupted job the outcome that its vaults show."""
         if (log_index := job.row.log_index) is None:
-            raise RewindError(INTERRUPTED)
+            raise Interrupted(INTERRUPTED)
         vaults = self._vaults(job.row)
         found = await self._look_up(job, vaults, log_index)
         image = max(name for name, _ in found)
@@ -95,7 +95,7 @@ class BackupRunner:
         try:
             return self._record_outcomes(job, image, outcomes, [RECOVERED])
         except RewindError as error:
-            raise RewindError(f"{INTERRUPTED} Checked afterwards, {error}") from error
+            raise Interrupted(f"{INTERRUPTED} Checked afterwards, {error}") from error
 
     # -- internals
 

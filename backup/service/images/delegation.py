@@ -67,7 +67,7 @@ class ImageCandidate:
     is_healthy: bool
     is_learner: bool
     lag_entries: int
-    is_disk_low: bool
+    is_disk_nearly_full: bool
     indexes_waiting: int
 
 
@@ -79,7 +79,7 @@ def rank_candidates(candidates: Iterable[ImageCandidate]) -> list[ImageCandidate
     eligible = [
         member
         for member in candidates
-        if member.is_healthy and not member.is_disk_low and member.lag_entries <= MAX_LAG_ENTRIES
+        if member.is_healthy and not member.is_disk_nearly_full and member.lag_entries <= MAX_LAG_ENTRIES
     ]
     return sorted(
         eligible,
@@ -100,6 +100,6 @@ def candidates(cluster: Cluster) -> Iterator[ImageCandidate]:
             row["health"] in HEALTHY,
             role_of(member_id, cluster.conf) == LEARNER,
             row["lag_entries"] + max(stats.commit_index - stats.applied_index, 0),
-            stats.is_disk_low,
+            stats.is_disk_nearly_full,
             stats.indexes_waiting,
         )

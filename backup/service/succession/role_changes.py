@@ -39,7 +39,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.succession import handover_of
-from rewinddb.server.jobs.queue import STEPPED_DOWN, Job
+from rewinddb.server.jobs.queue import STEPPED_DOWN, Job, SteppedDown
 
 CATCH_UP_TIMEOUT_S: Final = 10.0  # before a demotion stops writes
 ARCHIVE_TIMEOUT_S: Final = 60.0
@@ -101,7 +101,7 @@ class RoleChanger:
     def _check_still_current(self, job: Job[RoleChange]) -> None:
         job.check_cancelled()
         if not self._documents.is_leader():
-            raise RewindError(STEPPED_DOWN)
+            raise SteppedDown(STEPPED_DOWN)
         if (replacement := self._fence.state.replaced_by) is not None:
             raise RewindError(f"The cluster {replacement.cluster_id} has already replaced this one.")
 
@@ -230,7 +230,7 @@ class RoleChanger:
         """Waits until the vaults have an entry, and returns those that still lack it after the timeout."""
         behind = await self._backups.progress.wait_for(log_index, timeout_s)
         if not self._documents.is_leader():
-            raise RewindError(STEPPED_DOWN)
+            raise SteppedDown(STEPPED_DOWN)
         return behind
 
 

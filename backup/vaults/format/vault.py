@@ -263,7 +263,7 @@ class Vault:
             except (NotInVault, ObjectArchived):
                 raise
             except VaultUnavailable as error:
-                timeouts += isinstance(error.__cause__, TimeoutError)
+                timeouts += classify(error) is Failure.TIMED_OUT
                 if timeouts == MAX_TIMEOUTS:
                     raise
                 if (delay_s := next(delays_s, None)) is not None:

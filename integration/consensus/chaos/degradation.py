@@ -4,12 +4,14 @@ Unlike the crashes of `faults`, these are also checked for what the cluster repo
 
 - No acknowledged write is lost.
 - Writes resume on the sound members while they are a majority, and the victim is then not ready.
+- Some member is ready whenever writes commit.
 - Each long stall makes `status` fail and sends an alert, with the true cause.
 - Nothing is reported of a member that has no fault, nor under loads and delays that are ordinary.
 """
 
 import itertools
 import re
+import time
 import traceback
 from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
@@ -23,6 +25,7 @@ from integration.kit.vaults import done, moment
 
 SETTINGS = SMALL_MEMTABLES | {"alerts": {"begin_after_ms": 3000, "end_after_ms": 1000}}
 LOAD_S = 8
+MAX_UNREADY_S = 10  # readiness follows the members' reports, and a probe may wait for a stalled one
 
 
 class Fault(NamedTuple):
@@ -75,6 +78,7 @@ class Run:
         self.rng = history.rng("victims")
         self.keys = itertools.count()
         self.acknowledged = []
+        self.unready = None  # since when no member was ready, and the number of acknowledged writes by then
         self.allowed = {}  # the causes that a member may report now
 
     def run(self, kinds):
@@ -82,6 +86,7 @@ class Run:
         for member in cluster.members:
             self._repeat(f"writes on {member.name}", lambda member=member: self.write(member), 0.2)
             self._repeat(f"reports of {member.name}", lambda member=member: self._check_reports(member), 0.5)
+        self._repeat("readiness", self._check_readiness, 0.5)
         history.until(lambda: len(self.acknowledged) >= 10 * len(cluster.members), "the clients write")
         for kind in kinds:
             history.note(kind)
@@ -113,6 +118,16 @@ class Run:
         causes = member.stall_causes()
         wrong = causes - before - self.allowed.get(member, set())
         require(not wrong, "a member reports only the fault that it has", f"{member.name}: {wrong}")
+
+    def _check_readiness(self):
+        now_s, written = time.monotonic(), len(self.acknowledged)
+        if any(member.is_ready() for member in self.cluster.members):
+            self.unready = None
+        elif self.unready is None or written == self.unready[1]:
+            self.unready = now_s, written
+        else:
+            require(now_s - self.unready[0] < MAX_UNREADY_S, "some member is ready whenever writes commit")
+            self.unready = self.unready[0], written
 
     def _inject(self, kind):
         history, cluster, fault = self.history, self.cluster, FAULTS[kind]

@@ -108,7 +108,7 @@ class FakeMember(FakeServer):
         self._uuids += 1_000_000 * (member.member_id - 1)  # so that two leaders never give tables the same UUID
         me = LocalMember(member.cluster_id, member.member_id, member.server_id, member.name, member.address, "1.0", {})
         self.progress = SimpleNamespace(  # entries are applied at once, so a test has to set what it needs
-            progress=Progress(), longest_sync_ms=0.0, slow_seconds=0, is_slow_leader=False, tick=lambda: None
+            progress=Progress(), longest_sync_ms=0.0, slow_seconds=0, tick=lambda: None
         )
         self.cluster = Cluster(
             me,

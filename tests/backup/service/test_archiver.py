@@ -178,6 +178,15 @@ def test_hanging_directory_is_unavailable_until_it_responds(server, entries, sec
     assert server.state == (OK, "")
 
 
+def test_remote_vault_that_archives_nothing_is_not_ok(server):
+    server.change_vault(url="s3://bucket/main")
+    server.ready()
+    server.tick(1, 39)
+    assert server.state == (OK, "")
+    server.tick(1, 2)
+    assert server.state == (UNAVAILABLE, archiver_module.NO_RESPONSE)
+
+
 def test_vault_leased_to_another_server_is_refused(server):
     server.tick()
     worker = server.worker()

@@ -138,8 +138,8 @@ def test_interrupted_job_does_not_deny_its_work_in_the_vault(catalog):
         parse_task("k", row, catalog, NOW_MS, "admin")[0]
         for row in ({"task": "expire"}, {"task": "expire", "dry_run": True}, {"task": "drill"})
     )
-    assert "`rewinddb backups`" in expiry.describe_failure(INTERRUPTED)
+    assert "`rewinddb backups`" in expiry.describe_interruption(INTERRUPTED)
     assert "complete in vault main" in replace(backup, images=[stored_image("i")]).describe_failure("It was cancelled.")
     for job in (backup, expiry):
         assert job.describe_failure("The vault is missing.") == "The vault is missing."
-    assert preview.describe_failure(INTERRUPTED) == drill.describe_failure(INTERRUPTED) == INTERRUPTED
+    assert preview.describe_interruption(INTERRUPTED) == drill.describe_interruption(INTERRUPTED) == INTERRUPTED

@@ -138,7 +138,7 @@ def test_cancellation_between_vaults_skips_the_second_and_records_the_first(serv
     server.add_backup("a", images=[stored_image("a"), stored_image("a", "far")])
     job, done = server.start("expire", "main", "far")
     server.workers[0].done.callback(DeletionReport(images=["a"], dry_run=False))
-    job.cancel("enough")
+    job.cancel(RewindError("enough"))
     server.apply_all()
     server.workers[1].done.callback(listing())
     assert (str(outcome_of(done)), len(server.workers)) == ("enough", 2)
@@ -187,7 +187,7 @@ def test_task_can_be_cancelled_while_it_lists_the_vault_afterwards(server):
     job, done = server.start("release", "main", images=["i"])
     server.workers[0].done.callback(HoldReport(images=["i"], held=False))
     assert isinstance(server.workers[1].request, ListVault) and not done.called
-    job.cancel("It was cancelled.")
+    job.cancel(RewindError("It was cancelled."))
     assert str(outcome_of(done)) == "It was cancelled."
     server.workers[1].done.callback(listing(i=1))
     assert server.inventory.listing(server.vault()) is not None

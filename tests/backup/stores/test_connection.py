@@ -1,5 +1,6 @@
 """What a vault waits for, what it reports at once, and how often it logs in."""
 
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -47,6 +48,9 @@ class Bucket(SimulatedS3):
         response = super().call_s3(*arguments, **options)
         for one in response.get("Contents", ()):
             one["StorageClass"] = self.classes.get(one["Key"].removeprefix("vault/"), "STANDARD")
+            one["LastModified"] = datetime(2020, 1, 1, tzinfo=UTC)
+        if "ContentLength" in response and options["Key"].removeprefix("vault/") in self.classes:
+            response["ArchiveStatus"] = "ARCHIVE_ACCESS"
         return response
 
 
@@ -62,6 +66,7 @@ def bucket(monkeypatch):
     ("error", "seconds"),
     [
         (answer(503, "SlowDown"), 400),
+        (answer(400, "ThrottlingException"), 400),
         (answer(429, "TooManyRequests"), 400),
         (EndpointConnectionError(endpoint_url=""), 100),
     ],
@@ -118,7 +123,8 @@ def test_locations_of_a_vault_share_one_login(bucket):
 
 
 @pytest.mark.parametrize(
-    ("kind", "ranges"), [("GLACIER", [(4, 4)]), ("DEEP_ARCHIVE", [(4, 4)]), ("GLACIER_IR", [(2, 6)])]
+    ("kind", "ranges"),
+    [("GLACIER", [(4, 4)]), ("DEEP_ARCHIVE", [(4, 4)]), ("INTELLIGENT_TIERING", [(4, 4)]), ("GLACIER_IR", [(2, 6)])],
 )
 def test_archived_objects_do_not_count_as_restorable_but_are_still_tried(bucket, kind, ranges):
     for index in (2, 4):

@@ -6,15 +6,19 @@ import pytest
 from fsspec.asyn import AsyncFileSystem
 
 from rewinddb.backup.stores import deadlines
+from rewinddb.backup.stores.azure import AzureStore
+from rewinddb.backup.stores.google import GoogleStore
+from rewinddb.backup.stores.s3 import S3Store
 from rewinddb.backup.vaults.format.vault import MAX_TIMEOUTS, VaultUnavailable
 from tests.backup.vault_kit import OfflineVault
 
 
 class Cloud(AsyncFileSystem):
-    """Like the Azure and Google Cloud clients, it has no timeout of its own."""
+    """A client whose own timeouts do not fire."""
 
     protocol = "abfs"
     cachable = False
+    kwargs = config_kwargs = None
 
     def __init__(self):
         super().__init__()
@@ -44,6 +48,8 @@ class Cloud(AsyncFileSystem):
 def cloud(monkeypatch):
     cloud = Cloud()
     monkeypatch.setattr("fsspec.core.url_to_fs", lambda url, **options: (cloud, "container/vault"))
+    for store in (AzureStore, GoogleStore, S3Store):
+        monkeypatch.setattr(store, "open_client", lambda open_fs, options: open_fs(options))
     monkeypatch.setattr(deadlines, "PROBE_AFTER_S", 0.001)
     return cloud
 
@@ -52,7 +58,7 @@ def vault(scheme="abfs"):
     return OfflineVault(f"{scheme}://container/vault", retry_delays_s=(0, 0, 0))
 
 
-@pytest.mark.parametrize("scheme", ["abfs", "abfss", "az", "gs", "gcs"])
+@pytest.mark.parametrize("scheme", ["abfs", "abfss", "az", "gs", "gcs", "s3"])
 def test_frozen_store_is_unavailable(cloud, monkeypatch, scheme):
     monkeypatch.setattr(deadlines, "PROBE_TIMEOUT_S", 0.01)
     cloud.is_frozen = True
@@ -67,6 +73,7 @@ def test_long_read_continues_while_probes_are_answered(cloud):
 
 def test_write_ends_at_its_deadline_despite_answered_probes(cloud, monkeypatch):
     monkeypatch.setattr(deadlines, "WRITE_TIMEOUT_S", 0.02)
+    monkeypatch.setattr(AzureStore, "size", lambda store, path: None)
     with pytest.raises(VaultUnavailable):
         vault().put_stored("object", b"x")
     assert cloud.requests == MAX_TIMEOUTS

@@ -22,6 +22,7 @@ from fsspec.implementations.memory import MemoryFileSystem
 from s3fs import S3FileSystem
 
 from rewinddb.backup.stores import factory
+from rewinddb.backup.stores.deadlines import write_deadline_s
 from rewinddb.backup.stores.directory import DirectoryStore
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.stores.fsspec_store import FsspecStore
@@ -392,15 +393,13 @@ def test_end_of_a_directory_is_listed_and_several_objects_are_deleted(vault):
     assert vault.names("log") == [("log/b", 1), ("log/d", 1)]
 
 
-def test_s3_write_times_out_before_the_lease_does():
+def test_s3_options_are_kept_and_a_write_ends_before_the_lease():
     """Otherwise it could arrive after another server has taken over."""
-    for given in ({}, {"config_kwargs": {"max_pool_connections": 3}}):
-        store, _ = open_store("s3://bucket/vault", {"key": "k", "secret": "s", **given})
-        config = store._fs.config_kwargs
-        attempts = store._fs.retries * config["retries"]["total_max_attempts"]
-        assert attempts * (store._fs.connect_timeout + store._fs.read_timeout) < LEASE_TIMEOUT_S
-        assert not store._fs.dircache.use_listings_cache
-        assert config.get("max_pool_connections") == given.get("config_kwargs", {}).get("max_pool_connections")
+    store, _ = open_store(
+        "s3://bucket/vault", {"key": "k", "secret": "s", "config_kwargs": {"max_pool_connections": 3}}
+    )
+    assert store._fs.config_kwargs == {"retries": {"total_max_attempts": 1}, "max_pool_connections": 3}
+    assert write_deadline_s(1 << 20) < LEASE_TIMEOUT_S
 
 
 @pytest.mark.parametrize(

@@ -52,6 +52,13 @@ def test_padding_between_and_after_parts():
         assert unpacked(PACK["xz"](TEXT) + bytes(padding) + PACK["xz"](b"more")) == TEXT + b"more"
     skipped = b"\x50\x2a\x4d\x18\x04\0\0\0note"
     assert unpacked(PACK["zst"](TEXT) + skipped + PACK["zst"](TEXT) + skipped) == 2 * TEXT
+    for first in range(0x50, 0x60):
+        assert unpacked(bytes([first]) + skipped[1:] + PACK["zst"](TEXT)) == TEXT
+
+
+def test_zst_with_a_long_window_is_not_called_damaged():
+    with pytest.raises(UnfitArchive, match=r"window of more than 128 MiB.*--long=31"):
+        unpacked(b"\x28\xb5\x2f\xfd\x00\xa0" + b"\x09\0\0x")
 
 
 def test_corrupt_zst_frame_is_detected():

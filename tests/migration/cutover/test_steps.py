@@ -114,7 +114,7 @@ class World:
 
     def wake_feeds(self):
         if self.failing == "cancel" and self.job.row.phase:
-            self.job.cancel("It was cancelled.")
+            self.job.cancel(RewindError("It was cancelled."))
 
     # -- the local data
 

@@ -264,7 +264,11 @@ async def test_public_port_always_requires_a_login(web):
 
     def session():
         assert get(f"{server.url}/metrics").status_code == 401
-        assert get(f"{server.url}/metrics", auth=("admin", "")).status_code == 200
+        metrics = get(f"{server.url}/metrics", auth=("admin", ""))
+        assert (metrics.status_code, metrics.headers["content-type"]) == (
+            200,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )
 
     await in_thread(session)
 

@@ -70,10 +70,13 @@ def test_compiler_yields() -> None:
 
 
 def test_number_of_terms_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rewinddb.reql.compilation.compiler.MAX_TERMS", 200)
-    Compiler().compile_query(flat_sum(50))
-    with pytest.raises(ReqlResourceLimitError, match="200"):
-        Compiler().compile_query(flat_sum(100))
+    monkeypatch.setattr("rewinddb.reql.compilation.compiler.MAX_TERMS", 2000)
+    monkeypatch.setattr("rewinddb.reql.compilation.compiler.LARGE_TERMS", 100)
+    Compiler().compile_query(flat_sum(500))
+    compiler = Compiler()
+    with pytest.raises(ReqlResourceLimitError, match="2000"):
+        compiler.compile_query(flat_sum(1000))
+    assert compiler._term_count < 200, "the rest is only counted"
 
 
 SHARED = [

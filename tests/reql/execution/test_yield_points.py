@@ -91,7 +91,7 @@ CALLS = {  # each returns a function of `pace`, and is not counted itself
     "their vertices": lambda: shapes.Polygon(with_holes(2000), pacing.never_yield).rings,
     "the edges of a long ring": lambda: shapes.Polygon([ring(3 * SIZE, 1)], pacing.never_yield).edges,
     "the members of many rows": lambda: partial(lazy_row.split_rows, [b'{"pad":"%b"}' % (b"x" * 3000)] * 5000),
-    "many queues": lambda: partial(overflow_largest, queues(), SmallWorld().data.states, 10**9, 16, lambda: 0),
+    "many queues": lambda: partial(overflow_largest, queues(), SmallWorld().data.states, lambda: 10**9, 16, lambda: 0),
 }
 
 

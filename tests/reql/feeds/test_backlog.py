@@ -58,6 +58,28 @@ def test_overflow_reports_the_number_of_changes_that_the_reader_lost():
     assert [change["new_val"]["id"] for change in found[1:]] == [32, 33, 34, 35]
 
 
+LATER_TERMS = {
+    "filter": lambda feed: feed.filter(r.row["new_val"]["a"] > 100),
+    "field": lambda feed: feed["new_val"],
+    "pluck": lambda feed: feed.pluck("new_val"),
+    "map": lambda feed: feed.map(lambda change: change["new_val"].default(None)),
+    "has_fields": lambda feed: feed.has_fields("new_val"),
+    "union": lambda feed: feed.union(T.get(-1).changes())["new_val"],
+}
+
+
+@pytest.mark.parametrize("name", LATER_TERMS)
+def test_feed_fails_if_its_terms_remove_the_notice_of_an_overflow(name):
+    server = Server()
+    driver = server.connect()
+    driver.open_feed(1, LATER_TERMS[name](T.changes(**QUEUE)))
+    server.write(insert(10, 35, 101))
+    driver.send(1, CONTINUE)
+    server.world.deliver()
+    [(_, response)] = driver.read_responses()
+    assert "skipped 22 elements" in response["r"][0] and "was closed" in response["r"][0]
+
+
 @pytest.mark.parametrize("options", [{}, {"squash": True}, {"include_positions": True}], ids=str)
 @pytest.mark.parametrize("selection", [T, T.between(50, 500), T.filter(HIGH), T.union(T.get_all(-1))], ids=range(4))
 def test_changes_of_a_large_write_that_fit_after_an_overflow_are_delivered(selection, options):

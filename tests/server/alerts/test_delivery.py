@@ -1,7 +1,11 @@
 """Delivery of alerts to real HTTP and SMTP servers, with TLS and authentication."""
 
 import socket
+import socketserver
 import ssl
+import threading
+import time
+from email import message_from_bytes
 
 import pytest
 import pytest_twisted
@@ -97,7 +101,7 @@ REPORT = " ".join(
 )
 
 
-@pytest.mark.parametrize(("max_bytes", "answers"), [(2050, []), (2050, [200, 429]), (500, [])])
+@pytest.mark.parametrize(("max_bytes", "answers"), [(2050, []), (2050, [429]), (2050, [200, 429]), (500, [])])
 def test_long_chat_message_arrives_once_in_whole_sentences(web, monkeypatch, max_bytes, answers):
     monkeypatch.setattr(delivery.time, "sleep", lambda seconds: None)
     web.answers, web.accepts = list(answers), lambda body: len(body) <= max_bytes
@@ -159,7 +163,7 @@ def test_alertmanager(web):
     assert firing["labels"] == {"alertname": "backup_gap", "severity": "critical", "cluster": "c1", "alarm": "a1"}
     assert firing["annotations"]["summary"] == "Vault main lacks <many> changes."
     assert firing["endsAt"] > firing["startsAt"] == "2023-11-14T22:13:20.000Z"
-    assert (resolved["labels"]["severity"], resolved["endsAt"]) == ("warning", "2023-11-14T22:14:20.000Z")
+    assert (resolved["labels"]["severity"], resolved["endsAt"]) == ("warning", resolved["startsAt"])
 
 
 def test_https_with_a_private_ca(tmp_path):
@@ -237,9 +241,32 @@ def test_smtp_password_requires_tls(post, tmp_path):
 
 @in_thread
 def test_silent_mail_server_times_out(monkeypatch):
-    monkeypatch.setattr(delivery, "TIMEOUT_S", 0.2)
+    monkeypatch.setattr(delivery, "SMTP_REPLY_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="timed out"):
         notify("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
+
+
+@pytest.mark.slow
+def test_slow_mail_server_gets_a_message_and_can_recognize_its_repetition(monkeypatch):
+    monkeypatch.setattr(delivery, "TIMEOUT_S", 0.1)
+    ids = []
+
+    class Slow(socketserver.StreamRequestHandler):
+        def handle(self):
+            time.sleep(0.2)
+            self.wfile.write(b"220 slow\r\n")
+            for line in self.rfile:
+                if line.upper() == b"DATA\r\n":
+                    self.wfile.write(b"354 go on\r\n")
+                    ids.append(message_from_bytes(b"".join(iter(self.rfile.readline, b".\r\n")))["Message-ID"])
+                    time.sleep(0.2)
+                self.wfile.write(b"221 bye\r\n" if line.upper() == b"QUIT\r\n" else b"250 ok\r\n")
+
+    with socketserver.TCPServer(("127.0.0.1", 0), Slow) as server:
+        for alert in (FIRING, FIRING, replace(FIRING, until_ms=FIRING.since_ms + 1)):
+            threading.Thread(target=server.handle_request).start()
+            notify("mail", f"smtp://127.0.0.1:{server.server_address[1]}", alert, to="a@example.com")
+    assert ids[0] == ids[1] != ids[2]
 
 
 def test_severity_change_resolves_the_previous_alert(web):
@@ -247,7 +274,7 @@ def test_severity_change_resolves_the_previous_alert(web):
     notify("alertmanager", web.url, escalated)
     warning, critical = web.documents[0]
     assert [alert["labels"]["severity"] for alert in (warning, critical)] == ["warning", "critical"]
-    assert warning["endsAt"] < critical["endsAt"] and critical["labels"]["cluster"] == "c0"
+    assert warning["startsAt"] == warning["endsAt"] < critical["endsAt"] and critical["labels"]["cluster"] == "c0"
     notify("pagerduty", web.url, escalated, routing_key="k")
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents[1:]]
     assert events == [("resolve", "c0 a1"), ("trigger", "c0 a1")]

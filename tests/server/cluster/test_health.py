@@ -29,7 +29,7 @@ def view(a=None, b=None, c=None, leader=1, missing=()):
         (MemberStatus(), "ok", None, True),
         (waiting(Cause.DISK), "stalled", Cause.DISK, False),
         (waiting(Cause.DISK, 3000), "ok", None, False),
-        (waiting(Cause.DISK, is_disk_low=True, is_disk_full=True), "disk nearly full", None, False),
+        (waiting(Cause.DISK, is_disk_nearly_full=True, is_disk_full=True), "disk nearly full", None, False),
         (waiting(Cause.ENGINE), "stalled", Cause.ENGINE, False),
         (waiting(Cause.ENGINE, 20_000, is_working=True), "ok", None, False),
         (waiting(Cause.ENGINE, 30_000, is_working=True), "stalled", Cause.ENGINE, False),
@@ -91,3 +91,37 @@ def test_lag_is_reported_once_known():
     assert member_metrics(None, silent, 10, None)["lag_entries"] is None
     assert member_metrics(MemberStatus(applied_index=7), silent, 10, None)["lag_entries"] == 3
     assert member_metrics(None, Progress(5, Inflights(8), match=4), 10, None)["lag_entries"] == 6
+
+
+def measured(seconds, lost=0, **fields):
+    return MemberStatus(progress=progress.Progress(lost_seconds=lost, measured_seconds=seconds), **fields)
+
+
+@pytest.mark.parametrize(
+    "status, is_sound, takes_clients",
+    [
+        (measured(20, is_ready=True), True, True),
+        (measured(20, is_ready=False), True, False),
+        (measured(20, is_ready=True, is_stopping=True), True, False),
+        (measured(1, is_ready=True), False, False),
+        (measured(6, lost=3, is_ready=True), False, False),
+        (measured(6, is_ready=True), True, True),
+    ],
+)
+def test_substitute_must_be_measured_and_ready(status, is_sound, takes_clients):
+    health = judge(2, view(b=status))
+    assert (health.label, health.is_sound, health.takes_clients) == ("ok", is_sound, takes_clients)
+
+
+@pytest.mark.parametrize(
+    "other, faster",
+    [
+        (MemberStatus(slow_seconds=2, stall_ms=400), (2,)),
+        (MemberStatus(slow_seconds=6), ()),
+        (MemberStatus(slow_seconds=1, stall_ms=9000), ()),
+        (measured(2), ()),
+    ],
+)
+def test_slow_leader_yields_only_to_a_much_faster_member(other, faster):
+    leader = MemberStatus(slow_seconds=15, progress=progress.Progress(is_slow_leader=True))
+    assert judge(1, view(leader, other, missing=[3])).faster_members == faster

@@ -110,12 +110,12 @@ def test_lost_seconds_name_their_cause(member, sync_s, write_s, stall_ms, cpu_s,
     member.stall_ms = stall_ms
     progress = member.run(30, second)
     assert (progress.lost_to, progress.lost_seconds) == (cause, WINDOW_S if cause else 0)
-    assert member.monitor.is_slow_leader and member.monitor.slow_seconds == 30
+    assert member.monitor.progress.is_slow_leader and member.monitor.slow_seconds == 30
 
 
 @pytest.mark.parametrize("is_leader, every, is_slow", [(True, 1, True), (True, 2, False), (False, 1, False)])
 def test_leader_is_slow_only_if_most_seconds_are(member, is_leader, every, is_slow):
     member.is_leader = is_leader
     member.run(60, lambda: member.sync(0.4 if member.now_s % every == 0 else 0.01))
-    assert member.monitor.is_slow_leader == is_slow
+    assert member.monitor.progress.is_slow_leader == is_slow
     assert member.monitor.longest_sync_ms == pytest.approx(400)

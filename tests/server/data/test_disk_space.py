@@ -2,12 +2,13 @@
 
 import random
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
-from rewinddb.server.data.disk_space import DELETION_S, MAX_RESERVED_BYTES, Disk, Levels, Space
+from rewinddb.server.data.disk_space import DELETION_S, MAX_RESERVED_BYTES, Disk, Levels, Space, lacks_inodes
 from rewinddb.server.data.disk_usage import KeptRows
 from rewinddb.server.data.scratch_files import CLAIM_SUFFIX, SCRATCH_DIR, Claim, scratch_bytes
 
@@ -127,3 +128,16 @@ def test_memtable_fits_in_the_reserve(size, expected):
 
 def test_disk_that_reports_no_size_is_never_short(tmp_path):
     assert World(tmp_path, 0).issues(0) == [] and Space(0, 0).spare_bytes > 1000 * GB
+
+
+@pytest.mark.parametrize(
+    ("inodes", "free_inodes", "free_bytes", "is_lacking"),
+    [(1000, 0, GB, True), (0, 0, GB, False), (1000, -1, GB, False), (1000, 0, 0, False), (1000, 8, 4096, False)],
+    ids=["ext4", "btrfs", "CephFS", "full ZFS", "nearly full ZFS"],
+)
+def test_inodes_are_blamed_only_while_bytes_are_free(
+    monkeypatch, tmp_path, inodes, free_inodes, free_bytes, is_lacking
+):
+    disk = SimpleNamespace(f_files=inodes, f_favail=free_inodes, f_bavail=free_bytes, f_frsize=1)
+    monkeypatch.setattr("os.statvfs", lambda path: disk)
+    assert lacks_inodes(tmp_path) == is_lacking

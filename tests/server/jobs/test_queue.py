@@ -18,6 +18,7 @@ from rewinddb.server.jobs.queue import (
     RUNNING,
     STEPPED_DOWN,
     SUCCESSFUL,
+    Interrupted,
     Job,
     JobDeleted,
     JobDocument,
@@ -162,7 +163,7 @@ def test_job_left_running_by_an_earlier_leader_fails(server):
 
 
 @pytest.mark.parametrize(
-    ("error", "states"), [(None, [SUCCESSFUL]), (RewindError(f"{INTERRUPTED} Nothing is there."), [FAILED, RUNNING])]
+    ("error", "states"), [(None, [SUCCESSFUL]), (Interrupted(f"{INTERRUPTED} Nothing is there."), [FAILED, RUNNING])]
 )
 def test_recovery_decides_the_outcome_and_the_retry_of_a_scheduled_job(error, states):
     server = Server(recovers=True)
@@ -194,7 +195,7 @@ def test_outcome_that_the_log_refuses_is_retried_once_per_tick(is_resumable):
     class FailingServer(Server):
         async def _work(self, job):
             attempts.append(job.id)
-            raise RewindError(INTERRUPTED)
+            raise Interrupted(INTERRUPTED)
 
     server = FailingServer(is_resumable, recovers=True)
     server.add("a", RUNNING, started=Timestamp.at(0))

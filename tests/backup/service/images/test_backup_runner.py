@@ -187,7 +187,7 @@ def test_label_is_awaited_unless_the_vault_is_paused(leader, pause, server):
 def test_cancelled_job_is_not_passed_to_the_next_server(leader):
     class Cancelled(Member):
         async def prepare(self, spec):
-            leader.job.cancel("enough")
+            leader.job.cancel(RewindError("enough"))
             raise ImageServerLost("over")
 
     assert str(outcome_of(leader.back_up(Cancelled("s2"), Member("s3")))) == "enough"
@@ -195,7 +195,7 @@ def test_cancelled_job_is_not_passed_to_the_next_server(leader):
 
 def test_cancellation_kills_local_workers(leader):
     done = leader.back_up()
-    leader.job.cancel("enough")
+    leader.job.cancel(RewindError("enough"))
     leader.advance(0.25)
     assert "enough" in str(outcome_of(done)) and not leader.checkpoints
 

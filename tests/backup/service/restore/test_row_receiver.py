@@ -124,7 +124,7 @@ def outcomes(work) -> list[object]:
             "The worker process exited before it had scanned the log.",
         ),
         (lambda it: it.done.errback(WorkerFailed("damaged")), "damaged", None),
-        (lambda it: it.job.cancel("enough"), "enough", None),
+        (lambda it: it.job.cancel(RewindError("enough")), "enough", None),
         (lambda it: outcomes(it.reader.close()), "Its result is no longer needed.", None),
     ],
 )
