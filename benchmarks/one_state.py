@@ -50,7 +50,7 @@ def updates(rows: int) -> list[bytes]:
 
 @contextmanager
 def loaded(directory: Path, source: Path | None, rows: int, readers: int = 0) -> Iterator[ServerProcess]:
-    environment = {**os.environ, "PYTHONPATH": str(source.resolve())} if source else None
+    environment = {**os.environ, "PYTHONPATH": str(source.resolve())} if source else os.environ
     flags = ("--readers", str(readers), "--cache-bytes", str(2 << 30))
     with ServerProcess(directory, *flags, cwd=directory.parent, environment=environment) as server:
         with server.connect() as conn:
@@ -105,7 +105,7 @@ def scan_s(server: ServerProcess, rows: int, seconds: float) -> float:
 @click.option("--rows", default=20_000)
 @click.option("--pairs", default=7, help="Measurements of each server.")
 @click.option("--seconds", default=0.5, help="Duration of each measurement.")
-@click.option("--readers", default=2, help="For the parallel scan.")
+@click.option("--readers", default=2, help="For the parallel scan; 0 omits it.")
 def main(other: Path, rows: int, pairs: int, seconds: float, readers: int) -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         sources = {"other": other, "this": None}
@@ -117,7 +117,7 @@ def main(other: Path, rows: int, pairs: int, seconds: float, readers: int) -> No
                 print_row(name + ", beside writes" * has_writes, *in_turns(costs, pairs))
         print_row("a write", *in_turns([partial(write_cost_us, server, rows, seconds) for server in servers], pairs))
         print_columns("a scan beside writes", "with readers, s", "alone, s", "times as fast")
-        for (name, source), alone in zip(sources.items(), servers, strict=True):
+        for (name, source), alone in zip(sources.items(), servers, strict=True) if readers else ():
             with loaded(Path(directory, f"{name} with readers"), source, rows, readers) as parallel:
                 print_row(
                     name, *in_turns([partial(scan_s, one, rows, 4 * seconds) for one in (parallel, alone)], pairs)
