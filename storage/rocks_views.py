@@ -53,6 +53,17 @@ class MovingBound:
         """Its length is fixed, so an iterator may also return `high`, and keys that only add zero bytes to it."""
         self._bytes[:] = high.ljust(KEY_BYTES, b"\0") if len(high) <= KEY_BYTES else _AFTER_ALL_KEYS
 
+    def set_exactly(self, high: bytes) -> bool:
+        """Excludes `high` too, so that a scan need not compare its keys. Returns False if there is no such bound.
+
+        The bound for "b" is "a\\xff\\xff...", and no key that long is stored.
+        """
+        if not 0 < len(high) <= KEY_BYTES or not high[-1]:
+            return False
+        self._bytes[:] = high.ljust(KEY_BYTES, b"\xff")
+        self._bytes[len(high) - 1] -= 1
+        return True
+
     def check(self, db: Any, stored_key: bytes) -> None:
         """Raises RewindError unless an iterator follows the bound. Otherwise all views would silently be empty."""
         cursor, found = db.iter(self.options[0]), []
@@ -144,6 +155,25 @@ def walk_values(cursor: RdictIter, low: bytes, limit: int) -> tuple[list[bytes],
     except Exception as error:
         raise convert_error(error) from error
     return values, b""
+
+
+def walk_columns(cursor: RdictIter, low: bytes, limit: int, skip: int) -> tuple[list[bytes], list[bytes]]:
+    """Like `walk_values`. Returns the keys without their first `skip` bytes, and the values."""
+    keys: list[bytes] = []
+    values: list[bytes] = []
+    valid, key_of, value_of, step = cursor.valid, cursor.key, cursor.value, cursor.next
+    cursor.seek(low)
+    for _ in range(limit):
+        if not valid():
+            try:
+                cursor.status()
+            except Exception as error:
+                raise convert_error(error) from error
+            break
+        keys.append(key_of()[skip:])
+        values.append(value_of())
+        step()
+    return keys, values
 
 
 def last_key(rows: list[KeyValue], limit: int) -> bytes:
@@ -286,11 +316,27 @@ class RocksView:
     def scan_chunk(
         self, low: bytes, high: bytes, limit: int, reverse: bool = False, skip: int = 0
     ) -> tuple[list[bytes], list[bytes]]:
+        if not reverse and (cursor := self._bounded_cursor(low, high, limit)) is not None:
+            try:
+                return walk_columns(cursor, low, limit, skip)
+            except TooManySkips:
+                pass
         return columns(self._rows(low, high, limit, reverse), skip)
 
     def scan_values(self, low: bytes, high: bytes, limit: int, reverse: bool = False) -> tuple[list[bytes], bytes]:
+        if not reverse and (cursor := self._bounded_cursor(low, high, limit)) is not None:
+            try:
+                return walk_values(cursor, low, limit)
+            except TooManySkips:
+                pass
         rows = self._rows(low, high, limit, reverse)
         return [value for _, value in rows], last_key(rows, limit) if rows else b""
+
+    def _bounded_cursor(self, low: bytes, high: bytes, limit: int) -> RdictIter | None:
+        """An iterator that ends by itself at `high`, if the range needs no care for tombstones."""
+        if self._cursors is None or limit <= 0 or low >= high or self._gaps.has_gaps(low):
+            return None
+        return self._cursors[0] if self._bound.set_exactly(high) else None
 
     @property
     def is_open(self) -> bool:
