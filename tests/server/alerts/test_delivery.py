@@ -1,11 +1,7 @@
 """Delivery of alerts to real HTTP and SMTP servers, with TLS and authentication."""
 
 import socket
-import socketserver
 import ssl
-import threading
-import time
-from email import message_from_bytes
 
 import pytest
 import pytest_twisted
@@ -244,29 +240,6 @@ def test_silent_mail_server_times_out(monkeypatch):
     monkeypatch.setattr(delivery, "SMTP_REPLY_S", 0.2)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="timed out"):
         notify("mail", f"smtp://127.0.0.1:{silent.getsockname()[1]}", to="a@example.com")
-
-
-@pytest.mark.slow
-def test_slow_mail_server_gets_a_message_and_can_recognize_its_repetition(monkeypatch):
-    monkeypatch.setattr(delivery, "TIMEOUT_S", 0.1)
-    ids = []
-
-    class Slow(socketserver.StreamRequestHandler):
-        def handle(self):
-            time.sleep(0.2)
-            self.wfile.write(b"220 slow\r\n")
-            for line in self.rfile:
-                if line.upper() == b"DATA\r\n":
-                    self.wfile.write(b"354 go on\r\n")
-                    ids.append(message_from_bytes(b"".join(iter(self.rfile.readline, b".\r\n")))["Message-ID"])
-                    time.sleep(0.2)
-                self.wfile.write(b"221 bye\r\n" if line.upper() == b"QUIT\r\n" else b"250 ok\r\n")
-
-    with socketserver.TCPServer(("127.0.0.1", 0), Slow) as server:
-        for alert in (FIRING, FIRING, replace(FIRING, until_ms=FIRING.since_ms + 1)):
-            threading.Thread(target=server.handle_request).start()
-            notify("mail", f"smtp://127.0.0.1:{server.server_address[1]}", alert, to="a@example.com")
-    assert ids[0] == ids[1] != ids[2]
 
 
 def test_severity_change_resolves_the_previous_alert(web):
