@@ -208,7 +208,9 @@ def imported(module):
 
 
 @pytest.mark.parametrize(
-    ("files", "extras"), [(SOURCES, ("sftp", "testing")), (TESTS, ("dev", "fuzz", "azure"))], ids=["sources", "tests"]
+    ("files", "extras"),
+    [(SOURCES, ("sftp", "gcs", "testing")), (TESTS, ("dev", "fuzz", "azure"))],
+    ids=["sources", "tests"],
 )
 def test_imports_are_declared_dependencies(files, extras):
     """A package that happens to be there may be missing on the next machine."""
