@@ -23,6 +23,7 @@ from twisted.internet.task import LoopingCall, deferLater
 
 from rewinddb.app.daemon import Daemon, init_process
 from rewinddb.app.inherited import Inherited
+from rewinddb.app.lifecycle import inherit_accounts
 from rewinddb.app.upgrades.runner import migrate
 from rewinddb.app.worker import INTERACTIVE_NICENESS
 from rewinddb.branches import process
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("rewinddb.branches")
 
 EXIT_PARENT_GONE: Final = 3  # exit code: the server is gone
+USE_INTERVAL_S: Final = 1.0
 POLL_INTERVAL_S: Final = 0.02
 DISK_NAME: Final = "The disk space available to branches"
 IDLE_CHECKS: Final = 10  # checks for connections per idle timeout
@@ -60,6 +62,7 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         parent = ParentChannel(channel, launch.space_left)
         inherited = Inherited(
             erasures=launch.erasures,
+            accounts=launch.accounts,
             sockets=launch.sockets,
             disk=disk_for_branch(lambda: parent.room),
             disk_name=DISK_NAME,
@@ -68,7 +71,9 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         daemon = Daemon(settings, directory, loop, inherited)
         if launch.refusal:
             daemon.refuse_writes(launch.refusal)
-        daemon.assembly.clients.users.on_next_login = partial(_record_login, log_file.with_name(USED_FILE))
+        uses = LoopingCall(_record_use, daemon.assembly, log_file.with_name(USED_FILE))
+        uses.clock = daemon.assembly.reactor
+        uses.start(USE_INTERVAL_S)
         daemon.assembly.clients.login.on_next_failure = partial(_record_login, log_file.with_name(LOGIN_REFUSED_FILE))
         parent.follow(daemon, loop, launch.idle_s)
         code = daemon.run()
@@ -80,11 +85,19 @@ def serve(launch: process.BranchLaunch, channel: Connection) -> None:
         os._exit(code)  # blocked threads would delay a normal exit
 
 
+def _record_use(assembly: Assembly, marker: Path) -> None:
+    """Touches the marker for the clients that are logged in, and for one that comes and goes before the next call."""
+    users = assembly.clients.users
+    users.on_next_login = partial(_record_login, marker)
+    if any(users.counts.values()):
+        _record_login(marker)
+
+
 def _record_login(marker: Path) -> None:
     try:
         marker.touch()
     except OSError as error:  # a full disk must not prevent the login
-        log.warning("the first login could not be recorded in %s: %s", marker, error)
+        log.warning("a login could not be recorded in %s: %s", marker, error)
 
 
 def _init_branch_process(log_file: Path) -> None:
@@ -105,6 +118,7 @@ _CALLS: Final[dict[str, Callable[[Assembly, Any], Awaitable[Any]]]] = {
     process.LINK_ROWS: lambda assembly, folder: assembly.storage.checkpoints.link_rows(folder),
     process.DESCRIBE_LOG: lambda assembly, log_index: assembly.features.backups.history.describe_log(log_index),
     process.ERASE: lambda assembly, erasures: assembly.features.erasures.inherit(erasures),
+    process.ACCOUNTS: inherit_accounts,
     process.PURGE: lambda assembly, _: assembly.features.erasures.member.purge(),
 }
 """What the parent server can request with `BranchProcess.call`."""

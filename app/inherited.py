@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.model.erasure import Erasure
 from rewinddb.server.data.disk_monitor import DISK_NAME
 from rewinddb.server.data.disk_space import Space, measure
@@ -22,10 +23,11 @@ class Inherited:
         disk: like `measure`, limited to the space that the server may use.
         disk_name: the name of that space in error messages.
         is_branch: whether there is a parent server.
-        erasures: those of the parent, which the server applies before it serves.
+        erasures, accounts: those of the parent, which the server applies before it serves.
     """
 
     erasures: Sequence[Erasure]
+    accounts: ServerAccounts | None = None
     sockets: Sequence[socket.socket] = ()
     disk: Callable[[Path], Space] = measure
     disk_name: str = DISK_NAME

@@ -68,14 +68,19 @@ def check_initial_password(settings: Settings) -> None:
 
 def check_password(settings: Settings, has_password: bool) -> None:
     """Raises BadSetting if `admin.require_password` is set, `admin` has none and a port is exposed."""
-    listeners = [settings.driver, *([settings.http] if settings.http.enabled else [])]
-    if settings.admin.require_password and not has_password and (address := _exposed_address(*listeners)):
+    if not has_password and (address := guarded_address(settings)):
         raise BadSetting(
             f"The user admin has no password, and other machines could connect to {address}: "
             "admin.require_password forbids that.",
-            "Give admin a password with --initial-password-file or the variable REWINDDB_PASSWORD_FILE, or switch the "
-            "setting off (in a container: REWINDDB_REQUIRE_PASSWORD=no).",
+            "Give admin a password with --initial-password-file or the variable REWINDDB_PASSWORD_FILE, or allow it "
+            "with --no-require-password (in a container: REWINDDB_REQUIRE_PASSWORD=no).",
         )
+
+
+def guarded_address(settings: Settings) -> str:
+    """Returns an address because of which `admin` must have a password, or ""."""
+    listeners = [settings.driver, *([settings.http] if settings.http.enabled else [])]
+    return _exposed_address(*listeners) if settings.admin.require_password else ""
 
 
 def warn_about_open_port(settings: Settings, port: int, has_password: bool) -> None:

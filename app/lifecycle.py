@@ -16,8 +16,17 @@ from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
 from rewinddb.app.assembly import Assembly
-from rewinddb.app.initial_data import check_password, initial_effects, read_password_file, warn_about_open_port
+from rewinddb.app.initial_data import (
+    check_password,
+    guarded_address,
+    initial_effects,
+    read_password_file,
+    warn_about_open_port,
+)
 from rewinddb.app.new_cluster.separation import recovery_effects, separation_effects
+from rewinddb.branches.accounts import ServerAccounts, account_effects
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
@@ -33,6 +42,15 @@ log = logging.getLogger("rewinddb.server")
 RETRY_DELAY_S: Final = 1.0
 FORWARDED_TRANSIT_S: Final = 0.25  # a busy member may still be sending what it forwarded before the transfer
 FORWARDED_DRAIN_S: Final = 2.0  # ample for a refusal, and a long read is retried on the new leader anyway
+
+
+async def inherit_accounts(server: Assembly, accounts: ServerAccounts) -> None:
+    """Brings the users of a branch up to date with those of its server. Raises RewindError."""
+
+    def change(catalog: Catalog, allocate_id: object) -> tuple[list[Effect], None]:
+        return list(account_effects(catalog, accounts)), None
+
+    await server.fibers.run_task(lambda: server.replica.change_catalog(change, is_inherited=True))
 
 
 class Lifecycle:
@@ -71,6 +89,8 @@ class Lifecycle:
         await self._write_initial_data()
         await server.storage.checkpoints.start_history()
         await server.features.erasures.inherit(server.inherited.erasures)
+        if server.inherited.accounts is not None:
+            await inherit_accounts(server, server.inherited.accounts)
         server.index_builds.wake()
         server.space.begin(server.node, server.replica.admission)
         server.features.backups.begin()
@@ -80,6 +100,7 @@ class Lifecycle:
             server.readers.memory, server.machine.store.states, server.readers.on_long_step, has_written
         )
         check_password(server.settings, server.clients.login.needs_password())
+        server.system_tables.guarded_address = guarded_address(server.settings)
         driver = server.settings.driver
         if server.inherited.sockets:  # a branch's clients have connected already, and do not wait for "Server ready"
             self._announce_port(server.inherited.sockets[0].getsockname()[1])

@@ -79,7 +79,7 @@ def create_replacement(
     if damage := Check(CheckStorage(rows=rows, log_index=log.last_index, scratch=rows.parent)).finish().rows:
         raise Corrupt(f"The copy of the complete tables is damaged too ({damage}).", "Check the disk.")
     with (
-        publish_directory(data_dir, RESTORING_SUFFIX, is_private=True, last="identity.json") as staging,
+        publish_directory(data_dir, RESTORING_SUFFIX, last="identity.json") as staging,
         closing(DataDirectory(staging)) as directory,
     ):
         rows.replace(directory.rows)

@@ -41,12 +41,12 @@ class Branch:
         self.record = record
         self.size = BranchSize()
         self.prepared: list[StatementReport] = []  # results of the `prepare` statements; not stored
-        self.disabled_hooks: list[str] = []  # tables whose write hook runs on the server, but not here; not stored
         self.process: BranchProcess | None = None
         self._loop = loop
         self._start = start
         self._sockets: list[socket.socket] = []
         self._failures = 0
+        self._seen_use_ns = self._last_use_ns()
         self._is_ended = False
 
     @property
@@ -65,6 +65,17 @@ class Branch:
     def is_used(self) -> bool:
         """Whether a client has logged in since the branch was created or reset."""
         return (self.folder / USED_FILE).exists()
+
+    def take_use(self) -> bool:
+        """Whether a client has been logged in since the last call."""
+        seen_ns, self._seen_use_ns = self._seen_use_ns, self._last_use_ns()
+        return seen_ns != self._seen_use_ns
+
+    def _last_use_ns(self) -> int:
+        try:
+            return (self.folder / USED_FILE).stat().st_mtime_ns
+        except FileNotFoundError:
+            return 0
 
     @property
     def has_refused_login(self) -> bool:

@@ -13,6 +13,7 @@ from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
+from rewinddb.branches.accounts import Inheritance, ServerAccounts
 from rewinddb.branches.initialization import initialize_branch
 from rewinddb.branches.prepare.statements import PrepareBranch, StatementReport
 from rewinddb.branches.provenance import Provenance, create_first_checkpoint, new_provenance, write_provenance
@@ -70,11 +71,10 @@ class LiveRows:
 
 
 class BuiltBranch(NamedTuple):
-    """The log position of the rows, the results of the `prepare` statements, and the tables with a write hook."""
+    """The log position of the rows, and the results of the `prepare` statements."""
 
     checkpoint: Checkpoint
     prepared: list[StatementReport]
-    hooked_tables: list[str]
 
 
 class BranchBuilder:
@@ -96,7 +96,12 @@ class BranchBuilder:
         self._now_ms = now_ms
 
     async def make(
-        self, request: BranchRequest, folder: Path, source: RowsSource, parent: Provenance | None = None
+        self,
+        request: BranchRequest,
+        folder: Path,
+        source: RowsSource,
+        accounts: Callable[[], ServerAccounts],
+        parent: Provenance | None = None,
     ) -> BuiltBranch:
         """Creates the directory, which must not exist, and removes it on failure. Raises RewindError.
 
@@ -110,21 +115,22 @@ class BranchBuilder:
                 checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at, user=None)
             else:
                 checkpoint = await self.link(source, rows)
-            prepared = await self._prepare(request, rows) if request.prepare else []
+            copied = None if request.source else Inheritance(log_index=checkpoint.log_index, is_past=bool(request.at))
+            prepared = []
+            if request.prepare:
+                job = PrepareBranch(
+                    folder=rows, prepare=request.prepare, accounts=accounts(), start=copied, now_ms=self._now_ms()
+                )
+                prepared, copied = await self._launcher.start(job).done, None
             now_ms = self._now_ms()
-            hooked = await self._in_thread(initialize_branch, data, checkpoint.raft_term, request.credential, now_ms)
+            await self._in_thread(initialize_branch, data, checkpoint.raft_term, accounts(), copied, now_ms)
             start = await self._in_thread(create_first_checkpoint, rows, checkpoint.raft_term, now_ms)
             may_be_masked = bool(request.prepare or (request.source and parent is None))
             await self._in_thread(write_provenance, folder, new_provenance(start, checkpoint, parent, may_be_masked))
         except BaseException:
             await self._in_thread(shutil.rmtree, folder)
             raise
-        return BuiltBranch(checkpoint, prepared, hooked)
-
-    async def _prepare(self, request: BranchRequest, rows: Path) -> list[StatementReport]:
-        """Runs the statements in a worker process. Raises WorkerFailed."""
-        job = PrepareBranch(folder=rows, prepare=request.prepare, credential=request.credential, now_ms=self._now_ms())
-        return await self._launcher.start(job).done
+        return BuiltBranch(checkpoint, prepared)
 
     async def link(self, source: RowsSource, rows: Path) -> Checkpoint:
         """Hard-links the source's current rows into a new directory, and waits if its storage engine is behind."""

@@ -5,14 +5,13 @@ The branch gets new IDs and its own log, whose first entry removes members, vaul
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
+from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects, with_branch_password
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.model.scratch_databases import is_scratch
-from rewinddb.model.users import USERS, StoredCredential, with_credential
-from rewinddb.reql.context.permissions import ADMIN
+from rewinddb.model.effect_types import SystemEffect
+from rewinddb.model.users import USERS
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.storage.catalog_documents import load_catalog
@@ -20,10 +19,12 @@ from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import RocksSettings
 
 
-def initialize_branch(path: Path, raft_term: int, credential: StoredCredential | None, now_ms: int) -> list[str]:
-    """Initializes `path`, which contains only `rows`, and returns the tables that have a write hook.
+def initialize_branch(
+    path: Path, raft_term: int, accounts: ServerAccounts, start: Inheritance | None, now_ms: int
+) -> None:
+    """Initializes `path`, which contains only `rows`.
 
-    `credential` replaces all passwords, unless it is None. Blocks. Raises DiskFull, SyncFailed or Corrupt.
+    For `accounts` and `start`, see `account_effects`. Blocks. Raises DiskFull, SyncFailed or Corrupt.
     """
     folder = DataDirectory(path)
     try:
@@ -33,30 +34,23 @@ def initialize_branch(path: Path, raft_term: int, credential: StoredCredential |
             load_catalog(reader, catalog)
         finally:
             reader.close()
-        effects = detach_effects(catalog, folder.identity.cluster_id, credential)
+        effects = detach_effects(catalog, folder.identity.cluster_id, accounts, start)
         create_log(folder.log, log_index, raft_term, effects, now_ms)
     finally:
         folder.close()
-    return sorted(
-        f"{database.name}.{table.name}"
-        for database in catalog.databases.values()
-        for table in database.tables.values()
-        if table.write_hook is not None and not is_scratch(database)
-    )
 
 
-def detach_effects(catalog: Catalog, cluster_id: str, credential: StoredCredential | None) -> list[Effect]:
-    """Returns the effects that detach a branch from its server. They are idempotent."""
+def detach_effects(
+    catalog: Catalog, cluster_id: str, accounts: ServerAccounts, start: Inheritance | None
+) -> list[Effect]:
+    """Returns the effects that detach a branch from its server. They may be repeated without `start`."""
     effects = copy_effects(catalog, cluster_id, keeps_schedules=False)
-    if credential is not None:
-        effects += _password_effects(catalog, credential)
-    return effects
-
-
-def _password_effects(catalog: Catalog, credential: StoredCredential) -> Iterator[Effect]:
-    for user, document in USERS.all(catalog).items():
-        if document.has_password or user == ADMIN:
-            yield USERS.put(catalog, user, with_credential(document, credential))
+    inherited = list(account_effects(catalog, accounts, start))
+    written = {change.key for change in SystemEffect.among(inherited) if change.collection == USERS.name}
+    for name, user in USERS.all(catalog).items():  # those of another branch, or of the `prepare` statements
+        if name not in written and (changed := with_branch_password(name, user, accounts.credential)) != user:
+            effects.append(USERS.put(catalog, name, changed))
+    return [*effects, *inherited]
 
 
 def has_passwords(catalog: Catalog) -> bool:

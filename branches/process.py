@@ -23,6 +23,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
+from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.conf.settings import Settings
 from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import Overloaded, RewindError
@@ -38,6 +39,7 @@ CALL: Final = "call"  # (number, name, argument); answered by (number, result or
 LINK_ROWS: Final = "link rows"  # into this directory; returns their `Checkpoint`
 DESCRIBE_LOG: Final = "describe log"  # once it can be read up to this index; returns a `LocalLogInfo`
 ERASE: Final = "erase"  # applies those of these erasures that the branch lacks
+ACCOUNTS: Final = "accounts"  # takes over these `ServerAccounts`
 PURGE: Final = "purge"  # removes the bytes of erased rows
 
 HAS_ENDED: Final = "The process of the branch has ended."
@@ -84,7 +86,7 @@ class BranchLaunch:
         idle_s: it exits after this long without a connection.
         space_left: the bytes that branches may still use.
         refusal: if set, all writes fail with this message.
-        erasures: those of the server, which apply to the branch too.
+        erasures, accounts: those of the server, which apply to the branch too.
     """
 
     settings: Settings
@@ -94,6 +96,7 @@ class BranchLaunch:
     space_left: int
     refusal: str
     erasures: Sequence[Erasure]
+    accounts: ServerAccounts
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,6 +121,7 @@ class BranchProcess:
     def __init__(self, loop: asyncio.AbstractEventLoop, entry_point: BranchEntryPoint, launch: BranchLaunch) -> None:
         self.ended: Deferred[int] = Deferred()
         self.pid: int | None = None
+        self.accounts: ServerAccounts | None = launch.accounts  # the last that it was sent
         self._loop = loop
         self._numbers = count()
         self._pending: dict[int, Deferred[Any]] = {}

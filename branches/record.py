@@ -4,7 +4,7 @@
     branches/<name>/lineage.json  see `provenance`
     branches/<name>/data/         an ordinary data directory
     branches/<name>/server.log    the output of its process
-    branches/<name>/used          an empty file, created at the first login
+    branches/<name>/used          an empty file, touched each second while a client is logged in
 
 Invariant: a directory without a suffix is a complete branch. It has a suffix while it is created or deleted.
 """
@@ -38,7 +38,7 @@ class BranchRequest(msgspec.Struct, frozen=True, kw_only=True):
         source: the branch to copy; "" for the server.
         keep_ms: its lifetime; 0 for unlimited.
         allow: see `settings.OPTIONAL_FEATURES`.
-        credential: replaces all passwords; None keeps them.
+        credential: the password of `admin`, from which the others are derived; None keeps the server's.
         prepare: see `prepare.statements`.
     """
 

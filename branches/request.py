@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rewinddb.backup.service.restore.request import target_text
 from rewinddb.backup.vaults.format.access import NAME
+from rewinddb.branches.accounts import PASSWORD_BYTES
 from rewinddb.branches.prepare.statements import read_statements
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.settings import OPTIONAL_FEATURES
@@ -19,13 +20,12 @@ from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
 BRANCHES: Final = "branches"
 EXPIRES: Final = "expires"
-PASSWORD_BYTES: Final = 12
 LATEST: Final = "latest"
 
 
 @dataclass(frozen=True, slots=True)
 class ParsedRequest:
-    """A request, and the generated password of all users, which is shown only once; "" if there is none."""
+    """A request, and the generated password of `admin`, which is shown only once; "" if there is none."""
 
     request: BranchRequest
     password: str

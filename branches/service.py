@@ -23,15 +23,18 @@ import msgspec
 from twisted.internet.defer import Deferred, DeferredLock, ensureDeferred
 from twisted.internet.task import deferLater
 from twisted.internet.threads import deferToThread
+from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.table_successors import access_catalog
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
+from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.branches.branch import FAILED, PORT_TAKEN, Branch
 from rewinddb.branches.builder import BranchBuilder, BuiltBranch, LiveRows, RowsSource
 from rewinddb.branches.disk import disk_for_branch, disk_limit, measure_branches
-from rewinddb.branches.process import REOPEN, SPACE_LEFT, BranchEntryPoint, BranchLaunch, BranchProcess
+from rewinddb.branches.process import ACCOUNTS, REOPEN, SPACE_LEFT, BranchEntryPoint, BranchLaunch, BranchProcess
 from rewinddb.branches.provenance import read_provenance
 from rewinddb.branches.record import (
     CREATING_SUFFIX,
@@ -44,14 +47,16 @@ from rewinddb.branches.record import (
     read_record,
     write_record,
 )
-from rewinddb.branches.settings import WRITE_HOOKS, branch_settings
+from rewinddb.branches.settings import branch_settings
 from rewinddb.conf.settings import Settings
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import Corrupt, DiskFull, RewindError
 from rewinddb.model.formatting import format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree, sync_path
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
@@ -64,6 +69,7 @@ log = logging.getLogger("rewinddb.branches")
 BRANCHES_DIR: Final = "branches"  # in the data directory, so that files can be hard-linked
 MAX_PORTS_TRIED: Final = 1000
 MAX_PAST_STATES: Final = 8  # that a branch serves at once, for `rewinddb at`
+RENEWALS: Final = 100  # per lifetime
 MEASURE_INTERVAL_S: Final = 10.0
 STOP_TIMEOUT_S: Final = 20.0  # at shutdown, branch processes are killed after this time
 
@@ -81,6 +87,7 @@ class BranchHost:
         in_thread: runs blocking calls.
         is_branch: whether the server is itself a branch.
         erasures: returns the server's erasure list.
+        catalog: returns the server's catalog.
     """
 
     loop: asyncio.AbstractEventLoop
@@ -92,6 +99,7 @@ class BranchHost:
     in_thread: Callable[..., Deferred[Any]]
     entry_point: BranchEntryPoint
     erasures: Callable[[], Sequence[Erasure]]
+    catalog: Callable[[], Catalog]
     is_branch: bool = False
 
 
@@ -111,6 +119,7 @@ class BranchService:
         self._measured_s = float("-inf")
         self._maintenance = BackgroundTask("branch maintenance", log, level=logging.ERROR)
         self._is_stopped = False
+        self._access: tuple[tuple[int, int], bytes] = ((0, -1), b"")  # by the catalog's identity and revision
         self._lock = DeferredLock()  # held while the directory, record or port of an existing branch changes
 
     def __iter__(self) -> Iterator[Branch]:
@@ -149,13 +158,41 @@ class BranchService:
     def tick(self) -> None:
         """Drops expired branches, retries ports that were taken, and measures disk usage."""
         if self._all and not self._is_stopped:
+            self._send_accounts()
             self._maintenance.start(self._maintain)
+
+    def _accounts(self, request: BranchRequest) -> ServerAccounts:
+        catalog = self._server.catalog()
+        if self._access[0] != (version := (id(catalog), catalog.revision)):
+            self._access = version, access_catalog(catalog, USERS.all(catalog))
+        return ServerAccounts(self._access[1], request.credential)
+
+    def _send_accounts(self) -> None:
+        """A sleeping branch gets the accounts when it starts."""
+
+        def resend(failure: Failure, process: BranchProcess) -> None:
+            process.accounts = None
+            if not process.has_ended:
+                log.warning("a branch could not take over the server's users: %s", failure.value)
+
+        for branch in self:
+            process = branch.process
+            if process is not None and process.accounts != (accounts := self._accounts(branch.record.request)):
+                process.accounts = accounts
+                process.call(ACCOUNTS, accounts).addErrback(resend, process)
+
+    async def _renew(self, branch: Branch) -> None:
+        """Restarts the lifetime of a branch that is in use. It is stored once it has moved by a hundredth."""
+        keep_ms, now_ms = branch.record.request.keep_ms, self._server.now_ms()
+        if branch.take_use() and keep_ms and now_ms + keep_ms - branch.record.ends_ms > keep_ms // RENEWALS:
+            await self.keep(branch.record.name, None)
 
     async def _maintain(self) -> None:
         for branch in self:
             name = branch.record.name
             if self._all.get(name) is not branch:  # dropped or reset during an earlier await
                 continue
+            await self._renew(branch)
             if self._has_expired(branch) and name not in self._creating:
                 log.info("dropping expired branch %s", name)
                 await self.drop(name)
@@ -265,10 +302,11 @@ class BranchService:
         await self._server.in_thread(_remove, previous)
         return branch
 
-    async def keep(self, name: str, keep_ms: int) -> Branch:
-        """Sets the lifetime, counted from now and from each later reset; 0: until the branch is dropped."""
+    async def keep(self, name: str, keep_ms: int | None) -> Branch:
+        """Sets the lifetime, counted from now and from each later use or reset. 0: unlimited; None: the same."""
         async with self._lock:
             branch = self.named(name)
+            keep_ms = branch.record.request.keep_ms if keep_ms is None else keep_ms
             record = branch.record.with_lifetime(keep_ms, self._server.now_ms())
             await self._server.in_thread(write_record, branch.folder, record)
             branch.record = record
@@ -341,7 +379,7 @@ class BranchService:
         folder = self._folder / f"{request.name}{CREATING_SUFFIX}"
         try:
             warm = self._server.in_thread(self._server.entry_point.start_fork_server)
-            made = await self._builder.make(request, folder, source, parent)
+            made = await self._builder.make(request, folder, source, partial(self._accounts, request), parent)
             await warm
             yield folder, made
         finally:
@@ -368,8 +406,6 @@ class BranchService:
         """Registers a branch whose directory has its final name, and accepts connections for it."""
         branch = self._add(self._folder / record.name, record)
         branch.prepared = made.prepared
-        if self._settings.writes.hooks and WRITE_HOOKS not in record.request.allow and not record.request.read_only:
-            branch.disabled_hooks = made.hooked_tables
         branch.listen(sockets)
         return branch
 
@@ -386,6 +422,7 @@ class BranchService:
             space_left=self.space_left,
             refusal=f"The branch `{record.name}` cannot be written to." if record.request.read_only else "",
             erasures=self._server.erasures(),
+            accounts=self._accounts(record.request),
         )
         return BranchProcess(self._server.loop, self._server.entry_point, launch)
 
@@ -441,6 +478,7 @@ def create_branch_service(
         in_thread=deferToThread,
         entry_point=entry_point,
         is_branch=checkpoints.is_branch,
+        catalog=lambda: context.machine.catalog,
         erasures=lambda: tuple(context.documents.all(ERASURE_LIST).values()),
     )
     builder = BranchBuilder(

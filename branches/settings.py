@@ -1,7 +1,7 @@
 """Derives the settings of a branch's process from those of its server.
 
-Everything that reaches outside the branch is disabled: clustering, vaults and, unless allowed, `r.http` and write
-hooks. Sections that are not named here have their defaults.
+Everything that reaches outside the branch is disabled: clustering, vaults and, unless allowed, `r.http`.
+Sections that are not named here have their defaults.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.conf.settings import (
+    Admin,
     Backup,
     Checkpoints,
     Cluster,
@@ -23,8 +24,7 @@ from rewinddb.conf.settings import (
 )
 
 HTTP: Final = "http"
-WRITE_HOOKS: Final = "write_hooks"
-OPTIONAL_FEATURES: Final = (HTTP, WRITE_HOOKS)
+OPTIONAL_FEATURES: Final = (HTTP,)
 """Features that are off in a branch unless its request allows them."""
 SEGMENT_BYTES: Final = 4 << 20  # small WAL segments, to save disk space
 HISTORY_DISK_PERCENT: Final = 90  # the maximum; `branches.max_bytes` is the limit that applies
@@ -40,9 +40,10 @@ def branch_settings(own: Settings, name: str, port: int, data_dir: Path, allow: 
         storage=replace(own.storage, cache_bytes=own.branches.cache_bytes),
         checkpoints=Checkpoints(disk_percent=HISTORY_DISK_PERCENT),
         log=Log(segment_bytes=SEGMENT_BYTES, retain_bytes=0),
-        writes=replace(own.writes, hooks=own.writes.hooks and WRITE_HOOKS in allow),
+        writes=own.writes,
         limits=own.limits,
         reql=replace(own.reql, http_enabled=own.reql.http_enabled and HTTP in allow),
+        admin=Admin(require_password=False),  # it has a password if its server has
         backup=Backup(enabled=False),
         branches=replace(own.branches, limit=0),
         logging=Logging(level=own.logging.level, format=own.logging.format),

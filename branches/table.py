@@ -12,15 +12,19 @@ from msgspec import UNSET, Struct, UnsetType
 from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.python.failure import Failure
 
+from rewinddb.branches.accounts import branch_password
 from rewinddb.branches.branch import Branch
 from rewinddb.branches.initialization import has_passwords
 from rewinddb.branches.prepare.statements import StatementReport
 from rewinddb.branches.record import BranchRequest
 from rewinddb.branches.request import BRANCHES, EXPIRES, lifetime_ms, parse_request
 from rewinddb.branches.service import BranchService
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.users import USERS
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.context.responses import DoneCallback, Interrupted
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import Timestamp
@@ -41,7 +45,7 @@ class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
         server: the member that has the branch.
         also_on: the other members that have a branch of this name, if any.
         own_password: whether the server's passwords were replaced.
-        password, prepared, disabled_write_hooks: only in the response to the query that creates or resets the branch.
+        password, passwords, prepared: only in the response to the query that creates or resets the branch.
     """
 
     name: str
@@ -64,8 +68,8 @@ class BranchRow(Struct, frozen=True, kw_only=True, rename={"source": "from"}):
     own_bytes: int | UnsetType = UNSET
     shared_bytes: int | UnsetType = UNSET
     password: str | UnsetType = UNSET
+    passwords: dict[str, str] | UnsetType = UNSET
     prepared: list[StatementReport] | UnsetType = UNSET
-    disabled_write_hooks: list[str] | UnsetType = UNSET
 
 
 def branches_table(branches: BranchService, context: ServerContext) -> SystemTable:
@@ -89,7 +93,9 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
                 _wait(change, ensureDeferred(branches.drop(change.key)))
             return None
         if change.old is not None:
-            return _creation_row(_wait(change, ensureDeferred(_update(change, branches, now_ms()))), server)
+            return _creation_row(
+                _wait(change, ensureDeferred(_update(change, branches, now_ms()))), server, change.env.data.catalog
+            )
         if is_proxy and not change.env.data.catalog.tables:
             raise refuse(
                 "This server is a proxy (`driver.upstream`) and has no data to branch from. "
@@ -103,7 +109,7 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         except Interrupted:  # the client never learns of the branch, so drop it
             creation.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
             raise
-        return _creation_row(branch, server, parsed.password)
+        return _creation_row(branch, server, change.env.data.catalog, parsed.password)
 
     per_member = PerMember(merge=_note_namesake, names_server=True, parent_key=_source_name)
     return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True, per_member=per_member)
@@ -148,13 +154,15 @@ def _wait(change: RowChange, work: Deferred[T]) -> T:
     return outcome
 
 
-def _creation_row(branch: Branch, server: str, password: str | None = None) -> Row:
+def _creation_row(branch: Branch, server: str, catalog: Catalog, password: str | None = None) -> Row:
     """Returns the row with the details that only the creating query gets."""
+    credential, users = branch.record.request.credential, USERS.all(catalog)
+    names = [name for name, user in users.items() if user.has_password and name != ADMIN]
     row = replace(
         _row(branch, server),
         password=password or UNSET,
+        passwords={name: branch_password(credential, name) for name in names} if credential and names else UNSET,
         prepared=branch.prepared or UNSET,
-        disabled_write_hooks=branch.disabled_hooks or UNSET,
     )
     return dict(to_datum(row))
 

@@ -43,7 +43,11 @@ def alerts() -> None:
 @click.option("--no-starttls", is_flag=True, help="For mail without a login: do not encrypt the connection.")
 @click.option("--proxy", metavar="URL|none", help="HTTP or SOCKS proxy. [https_proxy or http_proxy of the servers]")
 @click.option("--critical-only", is_flag=True, help="Send only critical issues.")
-@click.option("--destructive-queries", is_flag=True, help="Also report drops, and unusual mass deletions and updates.")
+@click.option(
+    "--destructive-queries/--no-destructive-queries",
+    default=True,
+    help="Whether to report drops, and unusual mass deletions and updates. [report]",
+)
 @client_options
 def add(name: str, url: str | None, url_file: str | None, routing_key_file: str | None, **flags: Any) -> None:
     """Add a notification target.
@@ -66,7 +70,7 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "starttls": False if flags["no_starttls"] else None,
             "proxy": flags["proxy"],
             "critical_only": flags["critical_only"] or None,
-            "destructive_queries": flags["destructive_queries"] or None,
+            "destructive_queries": flags["destructive_queries"],
         }
         client.insert(TARGETS_TABLE, without_none(row))
         if flags["destructive_queries"] and all(one["server_id"] != client.server_id for one in client.rows("members")):

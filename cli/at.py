@@ -71,7 +71,8 @@ def at(ctx: click.Context, /, target: str, **flags: Any) -> None:
     """Serve a past state to drivers, read-only, until stopped.
 
     A running server (-c) serves a copy that shares its files, on a separate port. With --vault, the state is restored
-    locally and no server is needed. Users and passwords are those of that time. The copy is deleted at the end.
+    locally and no server is needed. A server applies its present users and grants, and a vault has those of that time.
+    The copy is deleted at the end.
     """
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     local_options = {name: flags.pop(name) for name in VAULT_ONLY_OPTIONS}

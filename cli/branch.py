@@ -13,7 +13,7 @@ from rewinddb.branches.settings import OPTIONAL_FEATURES
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import format_branch_diff, read_branch_diff
 from rewinddb.cli.branch_location import all_branches, branch_host, client_for_branch
-from rewinddb.cli.branch_run import RunOptions, create_branch, run_in_branch, warn_about_branch
+from rewinddb.cli.branch_run import RunOptions, create_branch, run_in_branch
 from rewinddb.cli.click_classes import PathArgument, SectionedGroup
 from rewinddb.cli.local_times import (
     TARGET,
@@ -44,7 +44,7 @@ branch_options = combine(
         type=PathArgument(exists=True, dir_okay=False, path_type=Path),
         help="Run the queries in this file first. If one fails, no branch is created.",
     ),
-    click.option("--keep-passwords", is_flag=True, help="Keep the server's passwords. [generate a new password]"),
+    click.option("--keep-passwords", is_flag=True, help="Keep the server's passwords. [generate new ones]"),
     click.option(
         "--allow",
         multiple=True,
@@ -68,7 +68,9 @@ def pop_branch_fields(flags: dict[str, Any]) -> Row:
 
 @branch.command("create", epilog=EXIT_CODES)
 @click.argument("name")
-@click.option("--expires", metavar="DURATION", help=f"Drop it after this time, such as 12h or 2d, or {NEVER}. [7d]")
+@click.option(
+    "--expires", metavar="DURATION", help=f"Drop it once unused for this long, such as 12h or 2d, or {NEVER}. [7d]"
+)
 @branch_options
 @client_options
 def create(name: str, expires: str | None, **flags: Any) -> None:
@@ -90,36 +92,32 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
             host = branch_host(client, server, row)
         if twins:
             output.warn(f"{twins[0]} also has a branch {name}. Connect to a member directly to choose between them.")
-        warn_about_branch(row, output)
         output.done(_format_ready(row, host, server), row)
 
 
 @branch.command("run", context_settings={"allow_interspersed_args": False})
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND [ARGS]...")
-@click.option("--require-use", is_flag=True, help="Fail if the command never connects to the branch.")
-@click.option("--allow-unused", is_flag=True, help="Do not warn if the command never connects to the branch.")
+@click.option(
+    "--require-use/--allow-unused",
+    default=True,
+    help="Whether to fail if the command never connects to the branch. [fail]",
+)
 @click.option("--keep", is_flag=True, help="Keep the branch if the command fails.")
 @click.option("--diff", "shows_diff", is_flag=True, help="At the end, show what the command changed.")
 @branch_options
 @client_options
-def run(
-    command: tuple[str, ...], require_use: bool, allow_unused: bool, keep: bool, shows_diff: bool, **flags: Any
-) -> None:
+def run(command: tuple[str, ...], require_use: bool, keep: bool, shows_diff: bool, **flags: Any) -> None:
     """Run a command, such as a test suite, against a temporary branch.
 
     The command finds the branch in its environment: RETHINKDB_HOSTNAME, RETHINKDB_DRIVER_PORT, and
-    RETHINKDB_PASSWORD if there is one. The exit code is that of the command. With --require-use, it is 1 if the
-    command succeeds without ever connecting to the branch.
+    RETHINKDB_PASSWORD if admin has one; that of another user is in RETHINKDB_PASSWORD_<user>. The exit code is that of
+    the command, or 1 if it succeeds without ever connecting to the branch.
     """
     output = Output(flags, to_stderr=True)
     environment = click.get_current_context().find_root().obj
     with output.errors():
-        if require_use and allow_unused:
-            raise BadSetting("Use either --require-use or --allow-unused.")
         fields, server = pop_branch_fields(flags), pop_connection_params(flags)
-        options = RunOptions(
-            environment, allows_unused=allow_unused, requires_use=require_use, keeps_failed=keep, shows_diff=shows_diff
-        )
+        options = RunOptions(environment, allows_unused=not require_use, keeps_failed=keep, shows_diff=shows_diff)
         code, changes = run_in_branch(command, fields, server, output, options)
     if changes is not None:
         output.done(format_branch_diff(changes), changes, code)
@@ -181,7 +179,6 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
             query = system_table("branches").get(name).update(changes, return_changes="always")
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
             host = branch_host(client, server, row)
-        warn_about_branch(row, output)
         output.done(_format_ready(row, host, server), row)
 
 
@@ -219,10 +216,13 @@ def _format_ready(row: Row, host: str, server: ConnectionParams) -> list[str]:
     if server.password and not password:
         known = "that was printed when it was created" if row.get("own_password") else "that you use on the server"
         lines.append(f"Add the password {known}.")
+    lines += (f"    password of {user}: {text}" for user, text in row.get("passwords", {}).items())
     for step in row.get("prepared", ()):
         lines.append(f"    {step['statement']}: {_format_write_counts(step.get('totals', step['result']))}")
     if row["expires"] is not None:
-        lines.append(f"It will be dropped in {_format_time_left(row, datetime.fromisoformat(row['made']))}.")
+        lines.append(
+            f"It will be dropped in {_format_time_left(row, datetime.fromisoformat(row['made']))}, unless it is used."
+        )
     return lines
 
 

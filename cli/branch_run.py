@@ -37,7 +37,6 @@ class RunOptions:
 
     environment: Mapping[str, str]
     allows_unused: bool = False
-    requires_use: bool = False
     keeps_failed: bool = False
     shows_diff: bool = False
 
@@ -66,13 +65,17 @@ def run_in_branch(
         temporary_branch(client, fields, "run", (lambda: code != 0) if options.keeps_failed else None) as branch,
     ):
         output.notice(f"{branch['name']} is ready on port {branch['port']}")
-        warn_about_branch(branch, output)
         variables = {
             "RETHINKDB_HOSTNAME": branch_host(client, server, branch),
             "RETHINKDB_DRIVER_PORT": str(branch["port"]),
         }
         if branch.get("password"):
             variables["RETHINKDB_PASSWORD"] = branch["password"]
+        variables |= {
+            f"RETHINKDB_PASSWORD_{user}": text
+            for user, text in branch.get("passwords", {}).items()
+            if user.isidentifier()
+        }
         if server.tls_cert:
             hosts, ports = [server.host, variables["RETHINKDB_HOSTNAME"]], [server.port, int(branch["port"])]
             variables |= export_certificate(str(Path(server.tls_cert).absolute()), hosts, ports, options.environment)
@@ -83,22 +86,10 @@ def run_in_branch(
         if options.shows_diff:
             with _raise_or_warn(code == 0, output):
                 changes = read_branch_diff(client, branch["name"], quiet=output.quiet)
-        if options.requires_use or not options.allows_unused:
-            with _raise_or_warn(options.requires_use and code == 0, output):
+        if not options.allows_unused:
+            with _raise_or_warn(code == 0, output):
                 _check_used(client, branch["name"], has_failed=code != 0)
         return code, changes
-
-
-def warn_about_branch(branch: Row, output: Output) -> None:
-    """Prints the ways in which a new branch may differ from what its user expects."""
-    for statement in branch.get("prepared", ()):
-        for warning in statement.get("warnings", ()):
-            output.warn(f"{statement['statement']}: {warning}")
-    if tables := branch.get("disabled_write_hooks"):
-        output.warn(
-            f"The write hooks of {', '.join(tables)} do not run in this branch, so writes may succeed here that fail "
-            "on the server. Create the branch with `--allow write_hooks` to run them."
-        )
 
 
 @contextmanager
@@ -138,7 +129,8 @@ def _check_used(client: AdminClient, name: str, *, has_failed: bool) -> None:
     if row.get("login_refused") and (has_failed or not row["used"]):
         raise ToolFailed(
             "The command reached the branch, but a login was refused.",
-            "The branch has its own password. Make the command read RETHINKDB_PASSWORD, or pass --keep-passwords."
+            "The branch has its own passwords. Make the command read RETHINKDB_PASSWORD for admin, or "
+            "RETHINKDB_PASSWORD_<user>, or pass --keep-passwords."
             if row["own_password"]
             else "Check the command's user name and password.",
         )

@@ -247,6 +247,7 @@ def export(
 @click.option("--skip-lines", metavar="COUNT", type=click.IntRange(0), help="Lines above the CSV header. [detected]")
 @click.option("--quoting", type=click.Choice(["csv", "none"]), help="Whether quotes enclose CSV fields. [detected]")
 @click.option("--rows-in", metavar="FIELD.FIELD", help="Where the rows are in a JSON file that is one object.")
+@click.option("--big-numbers-as-strings", "as_strings", is_flag=True, help="Store integers beyond 2^53 as strings.")
 @click.option("--no-header", is_flag=True, help="The CSV file has no header line.")
 @click.option("--custom-header", metavar="FIELD,...", help="Field names to use for the CSV file.")
 @load_options
@@ -264,6 +265,7 @@ def import_(
     skip_lines: int | None,
     quoting: Literal["csv", "none"] | None,
     rows_in: str | None,
+    as_strings: bool,
     no_header: bool,
     custom_header: str | None,
     **flags: Any,
@@ -306,6 +308,7 @@ def import_(
             skip_lines=skip_lines,
             quoting=quoting,
             rows_in=rows_in,
+            as_strings=as_strings,
             has_header=not no_header,
             show_progress=not output.quiet,
             **loading,

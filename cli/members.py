@@ -99,6 +99,8 @@ def format_storage(members: Sequence[Row]) -> Iterator[str]:
 def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
     """Warns of each vault that does not last, and unless one is known to be off the data's disk."""
     yield from filter(None, (vault["storage_warning"] for vault in vaults))
+    if vaults and not any(vault["state"] == "ok" and not vault["storage_warning"] for vault in vaults):
+        yield "No vault protects the present data. See `rewinddb vault list`."
     if any(vault["storage"] in ("local", "remote") for vault in vaults):
         return
     remedy = "Add a vault elsewhere with `rewinddb vault add`."

@@ -186,14 +186,13 @@ def _restore_into_server(
         output.warn(warning)
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
-        notes = [*format_missing_keys(row.get("not_there", ())), *row.get("opened", ()), *format_gap_lines(row)]
+        notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
         output.done([*row["lines"], *previews, *_format_method(row, "would be"), *notes], row)
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
         *([f"into the cluster {row['into']}"] if "into" in row else []),
         *format_missing_keys(row.get("not_there", ())),
-        *row.get("opened", ()),
         *format_gap_lines(row),
         *_format_method(row, "were"),
         f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])} in {row['seconds']:.2f} seconds, {rate}",

@@ -25,6 +25,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.text_files import read_text
+from rewinddb.model.tls_signs import TLS_CIPHERS
 from rewinddb.model.user_paths import expand_home
 
 DEFAULT_PORTS: Final = {"driver": 28015, "cluster": 29015, "http": 8080}
@@ -149,6 +150,30 @@ def _password(startup: StartupOptions, name: str, values: list[str]) -> None:
     startup.settings["admin.initial_password"] = password
 
 
+def _min_protocol(startup: StartupOptions, name: str, values: list[str]) -> None:
+    if values[-1] not in ("TLSv1", "TLSv1.1", "TLSv1.2"):
+        raise BadSetting(f"{name}: found {values[-1]!r}; allowed: TLSv1, TLSv1.1 or TLSv1.2, which is always accepted")
+
+
+def _ciphers(startup: StartupOptions, name: str, values: list[str]) -> None:
+    import ssl
+
+    def expand(text: str) -> set[str]:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.set_ciphers(text)
+        return {cipher["name"] for cipher in context.get_ciphers()}
+
+    try:
+        forbidden = expand(TLS_CIPHERS) - expand(values[-1])
+    except ssl.SSLError as error:
+        raise BadSetting(f"{name}: {values[-1]!r} selects no cipher") from error
+    if forbidden:
+        raise BadSetting(
+            f"{name} forbids {', '.join(sorted(forbidden))}, but the server always offers {TLS_CIPHERS}.",
+            "Allow these ciphers, or leave the option out.",
+        )
+
+
 def _join(startup: StartupOptions, name: str, values: list[str]) -> None:
     if not any(value.startswith("rdb1.") for value in values):
         startup.joined = values
@@ -259,8 +284,12 @@ _TABLE: Final = (
         for flag, setting in (("cert", "certificate_file"), ("key", "key_file"), ("ca", "ca_file"))
         if (section, flag) != ("http", "ca")
     ),
-    RethinkdbOption("--tls-min-protocol", "VERSION", "the minimum is always TLS 1.2", _no_effect),
-    RethinkdbOption("--tls-ciphers", "LIST", "the TLS library's default ciphers are used", _no_effect),
+    RethinkdbOption(
+        "--tls-min-protocol", "VERSION", "the minimum is always TLS 1.2; a higher one is rejected", _min_protocol
+    ),
+    RethinkdbOption(
+        "--tls-ciphers", "LIST", "those of RethinkDB's default are used; a list that lacks one is rejected", _ciphers
+    ),
     RethinkdbOption("--tls-ecdh-curve", "CURVE", "the TLS library's default curves are used", _no_effect),
     RethinkdbOption("--tls-dhparams", "FILE", "no supported cipher needs them", _no_effect),
     RethinkdbOption(

@@ -155,9 +155,8 @@ def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str,
     metavar="FILE",
 )
 @click.option(
-    "--require-password",
+    "--require-password/--no-require-password",
     "admin__require_password",
-    is_flag=True,
     default=None,
     envvar="REWINDDB_REQUIRE_PASSWORD",
     help="Refuse to listen on a network while admin has no password. [admin.require_password]",
@@ -198,6 +197,8 @@ def serve(
         if overrides[f"{listener}.port"]:
             overrides[f"{listener}.port"] += startup.port_offset
     overrides = startup.settings | {name: value for name, value in overrides.items() if value is not None}
+    if is_rethinkdb and config is None:  # RethinkDB's containers depend on the open port
+        overrides.setdefault("admin.require_password", False)
     if no_http:
         overrides["http.enabled"] = False
     if not overrides.keys() & {"admin.initial_password", "admin.initial_password_file"}:
@@ -210,9 +211,9 @@ def serve(
         configured_sources(settings.sources)
     if settings.backup.vaults or settings.backup.schedules:
         with gc_paused_for_imports():
-            from rewinddb.backup.service.declared.entries import parse_declarations
+            from rewinddb.backup.service.declared.entries import check_declared_keys
 
-        parse_declarations(settings.backup)
+        check_declared_keys(settings)
     with gc_paused_for_imports():
         from rewinddb.app.daemonize import daemonize
         from rewinddb.app.launch import Launch

@@ -89,7 +89,7 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
     if duplicates:
         yield from _format_duplicates(duplicates, row["conflicts"])
     if row["into"] and not row["dry_run"]:
-        yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.", *row["opened"])
+        yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.")
     elif row["undo"] and any(row[counter] for counter in OUTCOMES):
         yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import base64
 import os
 import time
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 from uuid import uuid4
@@ -44,6 +43,7 @@ from rewinddb.operating_system.publishing import publish_file
 PROBE_TIMEOUT_S: Final = 15.0
 STARTING: Final = "starting"
 CHECKING: Final = "checking"
+AWAITING_BACKUP: Final = "awaiting backup"
 OK: Final = "ok"
 UNUSABLE: Final = {"refused": "was refused", "unavailable": "cannot be written to"}  # by state
 ACTIONS: Final = ("backup", "verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
@@ -73,7 +73,7 @@ def vault() -> None:
 @retention_options
 @client_options
 def add(name: str, url: str, environment: tuple[str, ...], level: int | None, optional: bool, **flags: Any) -> None:
-    """Add a vault and start archiving the log to it.
+    """Add a vault. The server archives the log to it, and takes its first base backup.
 
     Files and environment variables are read on the server.
     """
@@ -95,7 +95,9 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
         reason = row["error"] or "see `rewinddb vault list`"
         if row["state"] in UNUSABLE:
             output.failed(f"vault {name} {UNUSABLE[row['state']]}, and is not added: {reason}", row)
-        if row["state"] != OK:
+        if row["state"] == AWAITING_BACKUP:
+            output.warn(f"vault {name} restores nothing until its first backup ends; see `{same_server('backups')}`")
+        elif row["state"] != OK:
             output.warn(f"vault {name} is added, but its state is {format_state(row)}: {reason}")
         for server, state in row.get("servers", {}).items():
             if state not in (OK, CHECKING):
@@ -104,27 +106,11 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
             output.warn(warning)
         for line in (*_format_vault(row), f"vault {name} added"):
             output.result(line)
-        if not (output.quiet or output.as_json):
-            output.notice(_describe_protection(client, row))
-            output.notice(f"    {same_server('backup', '--vault', name)}")
         output.done([], row)
 
 
-def _describe_protection(client: AdminClient, row: Row) -> str:
-    """A vault that is added again, or continues that of a lost cluster, already has backups."""
-    contents = row["inventory"]
-    if contents is None and row["state"] == OK:
-        with suppress(ToolFailed):  # the vault is added all the same, and the answer below claims nothing
-            contents = client.row("vault_contents", row["name"])
-    if contents is None:
-        return "The vault has not been listed yet. Nothing is restorable until it has a base backup:"
-    if contents["images"] or contents["ranges"]:
-        return "The vault has earlier backups. To be sure that the present state is restorable, take a new one:"
-    return "Nothing is restorable from this vault yet. Take its first base backup with:"
-
-
 def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIMEOUT_S) -> Row:
-    """Adds a vault and returns its row once all servers have probed it, or after `timeout_s`.
+    """Adds a vault and returns its row once all servers have probed it and it has a backup, or after `timeout_s`.
 
     The vault is removed again if it is unusable, or if this fails or is interrupted.
     """
@@ -134,7 +120,9 @@ def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIM
         deadline_s = time.monotonic() + timeout_s
         while True:
             row = client.row_by_name("vaults", fields["name"])
-            is_probed = row["state"] != STARTING and CHECKING not in row.get("servers", {}).values()
+            is_probed = (
+                row["state"] not in (STARTING, AWAITING_BACKUP) and CHECKING not in row.get("servers", {}).values()
+            )
             # Only a listing tells whether a directory is on storage that lasts.
             is_unlisted = is_directory and row["state"] == OK and row["inventory"] is None
             if (is_probed and not is_unlisted) or time.monotonic() >= deadline_s:
@@ -334,7 +322,7 @@ def key(file: Path, is_rotation: bool, **flags: Any) -> None:
         if is_rotation:
             _append_key(file, line)
         else:
-            with publish_file(file, overwrite=False, mode=0o600) as handle:
+            with publish_file(file, overwrite=False) as handle:
                 os.fchmod(handle.fileno(), secret_mode(file))
                 handle.write(line)
         ids = [*old_ids, key_id(secret).hex()]

@@ -32,7 +32,7 @@ from rewinddb.model.selection import parse_name
 if TYPE_CHECKING:
     from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
 
-ARCHIVING_STATES: Final = ("ok", "starting")  # a vault in these states will soon have the latest changes
+ARCHIVING_STATES: Final = ("ok", "starting", "awaiting backup")  # the vault will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
 
 _FILE: Final = PathArgument(exists=True, dir_okay=False, path_type=Path)

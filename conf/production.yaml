@@ -18,7 +18,6 @@ http:
 
 admin:
   initial_password_file: /etc/rewinddb/password
-  require_password: true
 
 # If no server has data, they restore this vault, with the key and options below. Its bucket or directory must exist.
 bootstrap:

@@ -176,7 +176,7 @@ class Writes:
 class Admin:
     initial_password: str = field(default="", repr=False, metadata={"secret": True})
     initial_password_file: str = file_name()
-    require_password: bool = False
+    require_password: bool = True
     reset_password_file: str = file_name()
 
 

@@ -172,8 +172,8 @@ admin:
   initial_password: ""
   initial_password_file: ""
   # Refuse to start if remote clients could log in and `admin` has no password. REWINDDB_REQUIRE_PASSWORD also sets
-  # this.
-  require_password: false
+  # this. With RethinkDB's command line or configuration file, the default is false.
+  require_password: true
   # For a lost password: the first line of this file replaces the password of `admin` at every start.
   reset_password_file: ""
 

@@ -32,7 +32,6 @@ CMD ["rethinkdb", "--bind", "all"]
 
 FROM server
 # Its ports are open to others, so it does not start without a password for `admin` (REWINDDB_PASSWORD_FILE).
-ENV REWINDDB_REQUIRE_PASSWORD=yes
 USER rewinddb
 # The server drains when it is told to stop: give it `docker stop --time 90`.
 ENTRYPOINT ["tini", "-s", "--", "rewinddb"]

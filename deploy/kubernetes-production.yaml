@@ -23,7 +23,6 @@ data:
 
     admin:
       initial_password_file: /etc/rewinddb/password
-      require_password: true
 
     # If no server has data, they restore this vault, with the key and options below. Its bucket or directory must exist.
     bootstrap:

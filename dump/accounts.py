@@ -1,9 +1,8 @@
-"""Restores the users and permissions of a full dump.
+"""Restores the users and permissions of a dump, without giving anybody access that the server refuses today.
 
-A dump holds passwords as RewindDB stores them, as SCRAM stored and server keys, which cannot be used to log in. A user
-who had a password never ends up without one: if the credentials cannot be restored, the user keeps the password that it
-has on the server, or else gets a random one. The server's own `admin` is left unchanged, so that the operator is not
-locked out.
+A dump holds passwords as RewindDB stores them, as SCRAM stored and server keys, which cannot be used to log in. They
+are as old as the dump, so they are loaded only into a server that has no accounts of its own. A user who had a password
+never ends up without one: if the credentials cannot be restored, the user gets a random one.
 """
 
 from __future__ import annotations
@@ -15,6 +14,7 @@ from typing import Any
 from rewinddb.dump.driver_client import DriverSession, r
 from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
+from rewinddb.model.formatting import plural
 from rewinddb.model.selection import SYSTEM_DATABASE, Renames, TableName
 
 _ADMIN = "admin"
@@ -24,63 +24,45 @@ def restore_accounts(
     session: DriverSession,
     manifest: DumpManifest,
     renames: Renames,
-    force: bool,
     notify: Callable[[str], None],
     warn: Callable[[str], None],
 ) -> int:
-    """Creates missing users, or all with `force`, and grants their permissions. Returns the number written."""
-    if not manifest.users:
+    """Loads the users and their permissions if the server has none. Returns their number, without `admin`."""
+    users = {user["id"]: user for user in manifest.users or () if isinstance(user.get("id"), str)}
+    admin = users.pop(_ADMIN, {})
+    if not users and not admin.get("password"):
         return 0
-    system = r.db(SYSTEM_DATABASE)
     try:
-        existing = session.run("list users", system.table("users").pluck("id", "password"))
+        existing = session.run("list users", r.db(SYSTEM_DATABASE).table("users").pluck("id", "password"))
     except ToolFailed as error:
         warn(f"Users and permissions were not restored: {error}")
         return 0
-    present = {user["id"] for user in existing}
-    with_password = {user["id"] for user in existing if user.get("password")}
-    count = 0
+    if any(user["id"] != _ADMIN or user.get("password") is not False for user in existing):
+        notify("NOTE: the archive's users and passwords were not loaded, because this server has its own.")
+        return 0
     written = set()
-    for user in manifest.users:
-        name = user.get("id")
-        if not isinstance(name, str) or name == _ADMIN:
-            continue
-        if name in present and not force:
-            notify(f"NOTE: the user `{name}` exists and was not changed; --force replaces users.")
-            continue
+    for name, user in users.items():
         try:
-            _write_user(session, name, user, name in with_password, warn)
+            _write_user(session, name, user, warn)
+            written.add(name)
         except ToolFailed as error:
             warn(f"The user `{name}` was not restored: {error}")
-            continue
-        count += 1
-        written.add(name)
     rows = [row for row in manifest.permissions or [] if row.get("user") in written]
-    for row in manifest.permissions or []:
-        if row.get("user") in present - written - {_ADMIN} and _is_denial(row):
-            scope = ".".join(filter(None, (row["database"], row.get("table"))))
-            notify(f"NOTE: `{row['user']}` was denied permissions on {scope}, and that denial was not restored.")
     present = _existing_scopes(session) if rows else set()
     for row in rows:
         _grant(session, row, renames, present, notify, warn)
-    return count
+    loaded = f"NOTE: the archive's accounts were loaded: {plural(len(written), 'user')}"
+    if admin.get("password") and (problem := _write_credentials(session, _ADMIN, admin)):  # last: it ends our login
+        warn(f"{problem}, so `{_ADMIN}` has none. Set one.")
+    elif admin.get("password"):
+        loaded += f", and the password of `{_ADMIN}`, which clients need from now on"
+    notify(f"{loaded}.")
+    return len(written)
 
 
-def _is_denial(row: dict[str, Any]) -> bool:
-    """Whether a row of `permissions` withdraws a permission on a database or table that a wider grant may give."""
-    permissions = row.get("permissions")
-    return isinstance(row.get("database"), str) and isinstance(permissions, dict) and False in permissions.values()
-
-
-def _write_user(
-    session: DriverSession, name: str, user: dict[str, Any], has_password: bool, warn: Callable[[str], None]
-) -> None:
+def _write_user(session: DriverSession, name: str, user: dict[str, Any], warn: Callable[[str], None]) -> None:
     users = r.db(SYSTEM_DATABASE).table("users")
-    credentials = user.get("credentials")
-    password: Any = False
-    if user.get("password") is not False:
-        password = has_password or secrets.token_urlsafe(32)  # true leaves the current one
-    outcome = "it keeps the one that it has on this server" if has_password else "it has a random one now"
+    password = user.get("password") is not False and secrets.token_urlsafe(32)
     limits = {field: value for field, value in user.items() if field not in ("id", "password", "credentials")}
     row = {"id": name, "password": password}
     try:
@@ -90,16 +72,20 @@ def _write_user(
             raise
         _expect_no_errors(session.run(f"user {name}", users.insert(row, conflict="replace")))
         warn(f"The server rejected the limits of the user `{name}`: {', '.join(sorted(limits))}.")
-    if password is False:
-        return
-    if isinstance(credentials, dict):
-        put = r.db(SYSTEM_DATABASE).table("user_credentials").insert({**credentials, "id": name}, conflict="replace")
-        try:
-            _expect_no_errors(session.run(f"user {name}", put))
-        except ToolFailed:
-            warn(f"The server rejected the password of `{name}`; {outcome}.")
-        return
-    warn(f"The archive does not hold the password of `{name}`; {outcome}.")
+    if password and (problem := _write_credentials(session, name, user)):
+        warn(f"{problem}; it has a random one now.")
+
+
+def _write_credentials(session: DriverSession, name: str, user: dict[str, Any]) -> str:
+    """Returns why the password was not restored, or ""."""
+    if not isinstance(credentials := user.get("credentials"), dict):
+        return f"The archive does not hold the password of `{name}`"
+    put = r.db(SYSTEM_DATABASE).table("user_credentials").insert({**credentials, "id": name}, conflict="replace")
+    try:
+        _expect_no_errors(session.run(f"user {name}", put))
+    except ToolFailed:
+        return f"The server rejected the password of `{name}`"
+    return ""
 
 
 def _existing_scopes(session: DriverSession) -> set[TableName]:

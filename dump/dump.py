@@ -214,5 +214,5 @@ def open_destination(file: Path | None, overwrite: bool) -> Iterator[IO[bytes]]:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
-    with publish_file(file, overwrite=overwrite, mode=0o600) as raw:
+    with publish_file(file, overwrite=overwrite) as raw:
         yield raw

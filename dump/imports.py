@@ -7,17 +7,20 @@ from __future__ import annotations
 
 import shlex
 import time
-from collections.abc import Callable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain
 from pathlib import Path
+from types import MappingProxyType
 from typing import IO, Any, cast
 
 import msgspec
 
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.driver_client import DriverSession, server_version
+from rewinddb.dump.exact_values import JsonValues, stored_types
 from rewinddb.dump.formats.archive_format import CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, TableInfo, parse_manifest
 from rewinddb.dump.formats.codec import CountingReader, open_decompressed
 from rewinddb.dump.formats.csv_quoting import Quoting
@@ -43,8 +46,6 @@ from rewinddb.dump.table_files import TableFile, describe_file, scan_export_dire
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import Selection, TableName
 
-_MONGODB_KEYS = ("$oid", "$date", "$numberLong")  # keys that mongoexport writes
-
 
 @dataclass(frozen=True, kw_only=True)
 class ImportOptions(LoadOptions):
@@ -57,6 +58,7 @@ class ImportOptions(LoadOptions):
         header: names of the csv columns.
         has_header: whether the csv has a header line.
         rows_in: for json that is one object, the path of the rows in it; None to detect it.
+        as_strings: see `JsonValues`.
     """
 
     directory: Path | None = None
@@ -71,6 +73,7 @@ class ImportOptions(LoadOptions):
     skip_lines: int | None = None
     quoting: Quoting | None = None
     rows_in: str | None = None
+    as_strings: bool = False
 
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
@@ -94,7 +97,8 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             drop_on_failure(options.target, created, options.keep_partial, warn),
         ):
             tables = prepare_tables(session, plans, version, created, force=options.force, create=options.create)
-            _load(options, files, tables, bar, note)
+            types = {file.table: _check_file(options, session, file, tables[file.table], note) for file in files}
+            _load(options, files, tables, types, bar, note)
             check_counts(session, list(tables.values()))
             created.all_rows_loaded = True
             summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
@@ -210,27 +214,33 @@ def _likely_mistakes(documents: list[dict[str, Any]], key: str) -> Iterator[str]
             f"{likely!r}, not {key!r}, so each row gets a new key. If {likely!r} is the key, import into a new table "
             f"with --pkey {shlex.quote(likely)}."
         )
-    for document in documents:
-        for field, value in document.items():
-            if value.__class__ is dict and len(value) == 1 and not value.keys().isdisjoint(_MONGODB_KEYS):
-                yield (
-                    f"MongoDB's {next(iter(value))} in {field!r}, which is stored as an object: "
-                    "docs/dump-and-restore.md explains how to convert it."
-                )
-                return
-            if value.__class__ is int and int(float(value)) != value:
-                yield f"{value} in {field!r}, which is stored as {int(float(value))}: write such numbers as strings."
-                return
 
 
 def _normalize_field(field: str) -> str:
     return field.strip().lstrip("_").lower()
 
 
+def _check_file(
+    options: ImportOptions, session: DriverSession, file: TableFile, table: LoadedTable, note: Callable[[str], None]
+) -> dict[str, str]:
+    """Reads a file for an existing table to its end, since that is not dropped after an error.
+
+    Returns the types that are still to be checked.
+    """
+    if table.is_new:
+        return {}
+    types = stored_types(session, table.name, table.primary_key, of_all_fields=file.file_format in ("csv", "tsv"))
+    if options.keep_partial or not file.path.is_file():
+        return types
+    deque(read_rows(options, file, None, lambda size: None, note, types), maxlen=0)
+    return {}
+
+
 def _load(
     options: ImportOptions,
     files: list[TableFile],
     tables: dict[TableName, LoadedTable],
+    types: Mapping[TableName, Mapping[str, str]],
     bar: ProgressBar,
     note: Callable[[str], None],
 ) -> None:
@@ -238,7 +248,7 @@ def _load(
     try:
         for file in files:
             fields, table = _projection(options), tables[file.table]
-            for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note):
+            for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note, types[file.table]):
                 if not table.rows_read:
                     for text in _likely_mistakes(list(map(decode_row, batch)), table.primary_key):
                         note(f"{file.path.name} has {text}")
@@ -266,8 +276,12 @@ def read_rows(
     fields: Projection | None,
     on_read: Callable[[int], None],
     note: Callable[[str], None],
+    types: Mapping[str, str] = MappingProxyType({}),
 ) -> Iterator[list[bytes]]:
-    """Yields the rows of a file as JSON texts, in batches. `on_read` receives the number of bytes of each read."""
+    """Yields the rows of a file as JSON texts, in batches. Raises UnfitArchive unless they have the `stored_types`.
+
+    `on_read` receives the number of bytes of each read.
+    """
     name = str(file.path) if options.file is None else file.path.name
     try:
         with file.path.open("rb") as raw:
@@ -283,10 +297,11 @@ def read_rows(
                     skip_lines=options.skip_lines,
                     quoting=options.quoting,
                     is_exported=file.info is not None,
+                    types={field: kind for field, kind in types.items() if field in (options.fields or types)},
                     note=note,
                 )
             else:
-                batches = _json_batches(options, file, text.read, name, note)
+                batches = _json_batches(options, file, text.read, name, note, types)
             for batch in batches:
                 yield batch if fields is None else list(map(fields.apply, batch))
     except OSError as error:
@@ -294,13 +309,27 @@ def read_rows(
 
 
 def _json_batches(
-    options: ImportOptions, file: TableFile, read: Callable[[int], bytes], name: str, note: Callable[[str], None]
+    options: ImportOptions,
+    file: TableFile,
+    read: Callable[[int], bytes],
+    name: str,
+    note: Callable[[str], None],
+    types: Mapping[str, str],
 ) -> Iterator[list[bytes]]:
     """Yields the objects of a file in batches; or, if it is a single object that holds the rows, those."""
     is_exported = file.info is not None
     is_empty_table = is_exported and file.file_format == "ndjson"  # `export` writes an empty file
     splitter = JsonRowSplitter(name, options.row_bytes_max, may_be_empty=is_empty_table)
-    batches = splitter.batches(read)
+    values = JsonValues(
+        name,
+        splitter.line_of,
+        note,
+        types=types,
+        fields=options.fields,
+        is_exported=is_exported,
+        as_strings=options.as_strings,
+    )
+    batches = map(values.convert, splitter.batches(read))
     first: list[bytes] = []
     while len(first) < 2 and (batch := next(batches, None)) is not None:
         first += batch
@@ -313,8 +342,8 @@ def _json_batches(
         rows = unwrap_rows(decode_row(first[0]), key, name, note)
     elif len(first) == 1 and options.file_format != "ndjson" and not splitter.is_array and not is_exported:
         reject_possible_container(decode_row(first[0]), key, name, trusts_any_count=False)
-    if rows is None:
-        yield from chain([first], batches)
-    else:
-        for start in range(0, len(rows), BATCH_ROWS):
-            yield list(map(msgspec.json.encode, rows[start : start + BATCH_ROWS]))
+    starts = range(0, len(rows or ()), BATCH_ROWS)
+    inner = (list(map(msgspec.json.encode, (rows or [])[start : start + BATCH_ROWS])) for start in starts)
+    for batch in chain([first], batches) if rows is None else inner:
+        values.check_keys(batch)
+        yield batch

@@ -25,6 +25,7 @@ import zstandard
 
 from rewinddb.dump.accounts import restore_accounts
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
+from rewinddb.dump.denials import deny_reading, new_readers, restore_denials
 from rewinddb.dump.driver_client import DriverSession, server_version
 from rewinddb.dump.formats.archive_format import (
     MAX_INFO_BYTES,
@@ -135,6 +136,8 @@ def finish_restore(
     warn: Callable[[str], None],
 ) -> RestoreSummary:
     """Checks the row counts of the loaded tables, then restores indexes, write hooks and the manifest's users."""
+    if manifest is not None:  # it is the last member of an archive
+        restore_denials(session, plans, created, manifest.permissions or [], notify)
     check_counts(session, created.loaded)
     created.all_rows_loaded = True
     report_merged_rows(session, created.loaded, notify)
@@ -146,7 +149,7 @@ def finish_restore(
         report_skipped_constraints(plans, notify)
     summary.hooks = len(restore_write_rules(session, plans, version, warn))
     if manifest is not None and options.with_users and options.selection.is_everything:
-        summary.users = restore_accounts(session, manifest, options.renames, options.force, notify, warn)
+        summary.users = restore_accounts(session, manifest, options.renames, notify, warn)
     return summary
 
 
@@ -403,9 +406,11 @@ class _ArchiveRestore:
             if self._options.with_indexes:
                 plan.info.check(plan.source)
         self._plans.update((plan.source, plan) for plan in new)
+        readers = new_readers(self._session, new, force=self._options.force)
         self._tables |= prepare_tables(
             self._session, new, self._version, self._created, force=self._options.force, create=self._options.create
         )
+        deny_reading(self._session, readers, self._notify)
 
     def _check_selection(self) -> None:
         """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""

@@ -26,6 +26,8 @@ from rethinkdb import ast, errors, r
 
 RECORD = Path(__file__).with_suffix(".txt")
 DOCS = Path(__file__).parents[1] / "docs"
+PATCHES = Path(__file__).parent / "kit/faults/patches/site"
+WITHOUT_BACKUPS = ("env", f"PYTHONPATH={PATCHES}", "SERVER_PATCHES=no_automatic_backups")  # so that there is an issue
 SYSTEM = r.db("rethinkdb")
 DEADLINE_S = 300
 MAX_DEPTH = 4
@@ -161,7 +163,10 @@ def _serving(data_dir, *flags):
     log = data_dir.with_suffix(".log")
     ports = ("--driver-port=0", "--cluster-port=0", "--http-port=0")
     command = [sys.executable, "-m", "rewinddb", "serve", f"--data-dir={data_dir}", "--readers=0", *ports, *flags]
-    with log.open("wb") as output, subprocess.Popen(command, stdout=output, stderr=output) as server:
+    with (
+        log.open("wb") as output,
+        subprocess.Popen([*WITHOUT_BACKUPS, *command], stdout=output, stderr=output) as server,
+    ):
         try:
             wait_until(lambda: "Server ready" in log.read_text() or server.poll() is not None)
             port, http_port = (

@@ -38,6 +38,8 @@ from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.model.pseudo_time import make_time
 
 MAX_PRIMARY_KEY: Final = 128  # bytes in RethinkDB's key encoding; its message says 127, excluding the type letter
+NUMBER_KEY: Final = b"N"
+STRING_KEY: Final = b"S"
 TIME_KEY: Final = b"PT"  # the prefix of all times
 _MAX_COUNTED_BYTES: Final = 250  # RethinkDB ignores array items beyond this many bytes
 

@@ -166,6 +166,12 @@ def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
     return stored if stored is not None and stored.cluster_id == cluster_id else Succession(cluster_id=cluster_id)
 
 
+def replaced_cluster(catalog: Catalog) -> str:
+    """Returns the ID of the cluster that the catalog records as replaced, or "". Reads check it cheaply."""
+    stored = SUCCESSION.get(catalog, KEY)
+    return "" if stored is None or stored.replaced_by is None else stored.cluster_id
+
+
 class Handover(Document, frozen=True, kw_only=True):
     """The system document that records what a cluster has taken over from its predecessor, and how long ago.
 

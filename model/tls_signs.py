@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+TLS_CIPHERS = "EECDH+AESGCM"  # for TLS 1.2; the default of RethinkDB, so every driver has them
+
 
 def is_tls(data: bytes) -> bool:
     """Whether `data` starts like a TLS record. The first message of a plain driver or link never does."""

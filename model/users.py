@@ -40,6 +40,11 @@ class UserGrants(Document, frozen=True, kw_only=True, omit_defaults=True):
             setting = permission == HISTORY
         return setting and not (database is not None and database.startswith(SCRATCH_UUID))
 
+    def grants_history(self, database: str, table: str | None) -> bool:
+        """Whether HISTORY is granted explicitly, which opens the time before the user could read."""
+        setting = self._setting(HISTORY, database, table)
+        return self.global_scope.get(HISTORY, False) if setting is None else setting
+
     def denies(self, permission: str, database: str, table: str) -> bool:
         """Whether the permission is explicitly denied on the table or its database."""
         return self._setting(permission, database, table) is False
@@ -101,6 +106,7 @@ class User(StoredCredential, frozen=True, kw_only=True, omit_defaults=True):
         is_locked: No password matches until one is set.
         copied_salt: The salt of a password that equalled the source's at a cutover. Only `admin` has it.
         first_salt: The salt that the user was created with, once the password has changed.
+        read_since: See `reql.context.read_periods`.
     """
 
     has_password: bool
@@ -110,6 +116,7 @@ class User(StoredCredential, frozen=True, kw_only=True, omit_defaults=True):
     max_connections: int | None = None
     max_query_seconds: int | None = None
     permissions: UserGrants = NO_GRANTS
+    read_since: dict[str, int] = {}
 
     @property
     def incarnation(self) -> str:

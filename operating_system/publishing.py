@@ -2,7 +2,8 @@
 
 The destination is checked before the work begins, and symbolic links are followed. The result is written under a
 staging name on the destination's file system. A lock on that refuses a concurrent run, and lets a later run remove what
-a killed one left. What root publishes belongs to the owner of the destination's directory.
+a killed one left. It has rows or keys, so only its owner can read it. What root publishes belongs to the owner of
+the destination's directory.
 """
 
 from __future__ import annotations
@@ -40,13 +41,13 @@ def check_file(path: Path, *, overwrite: bool) -> Path:
 
 
 @contextmanager
-def publish_file(path: Path, *, overwrite: bool, mode: int = 0o666) -> Iterator[BinaryIO]:
+def publish_file(path: Path, *, overwrite: bool) -> Iterator[BinaryIO]:
     """Opens `PATH.part`, which becomes `path` if the block succeeds. Raises as `check_file`, or FolderInUse."""
     target = check_file(path, overwrite=overwrite)
     staging = target.with_name(f"{target.name}.part")
 
     def create() -> int:
-        return os.open(staging, os.O_RDWR | os.O_CREAT | os.O_EXCL, mode)
+        return os.open(staging, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
 
     with reporting_os_errors(path), _staged(staging, path, create, Path.unlink) as handle:
         with os.fdopen(handle, "w+b", closefd=False) as file:
@@ -65,7 +66,7 @@ def locked_file(file: Path, subject: Path) -> Iterator[int]:
     """Opens a file for appending, creates it if necessary, and locks it. Raises FolderInUse, which names `subject`."""
     with reporting_os_errors(file):
         is_new, owner = not file.exists(), other_owner(file)
-        handle = os.open(file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o666)
+        handle = os.open(file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
     try:
         with reporting_os_errors(file):
             _lock(handle, file, subject)
@@ -90,7 +91,7 @@ def check_directory(path: Path, suffix: str) -> Path:
 
 
 @contextmanager
-def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last: str = "") -> Iterator[Path]:
+def publish_directory(path: Path, suffix: str, *, last: str = "") -> Iterator[Path]:
     """Yields an empty directory whose contents become those of `path` if the block succeeds.
 
     A new directory is staged as `path` with `suffix`, and renamed. An existing one may be a mount point, so it is
@@ -98,7 +99,6 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
     FolderInUse.
 
     Args:
-        is_private: only its owner may read it.
         last: the entry that marks the directory as complete, and so must not appear before the others.
     """
     target = check_directory(path, suffix)
@@ -107,7 +107,7 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
     owner = other_owner(target)
 
     def create() -> int:
-        staging.mkdir(0o700 if is_private else 0o777, parents=True)
+        staging.mkdir(0o700, parents=True)
         return os.open(staging, os.O_RDONLY | os.O_DIRECTORY)
 
     with reporting_os_errors(path), _staged(staging, path, create, shutil.rmtree) as handle:
@@ -115,24 +115,23 @@ def publish_directory(path: Path, suffix: str, *, is_private: bool = False, last
         if owner:
             owner.take(new_parents[-1:] or [staging])
         for entry in (*staging.rglob("*"), staging):
+            entry.chmod(entry.stat().st_mode & 0o700)  # an existing directory keeps its own permissions
             sync_path(entry)
         _check_still_staged(handle, staging)
         check_directory(target, suffix)
         if staging.parent == target:
-            _move_up(staging, is_private, last)
+            _move_up(staging, last)
         else:
             staging.rename(target)
         for entry in (staging, *new_parents):
             _sync_entries(entry.parent)
 
 
-def _move_up(staging: Path, is_private: bool, last: str) -> None:
+def _move_up(staging: Path, last: str) -> None:
     """Replaces a directory by its entries. After an error, they are moved back."""
     target, entries = staging.parent, sorted(staging.iterdir(), key=lambda entry: entry.name == last)
     try:
         for entry in entries:
-            if is_private:  # the directory keeps its own permissions
-                entry.chmod(entry.stat().st_mode & 0o700)
             if entry.name == last:
                 sync_path(target)
             entry.rename(target / entry.name)

@@ -8,6 +8,7 @@ from functools import partial
 
 from rewinddb.app.components.storage import Storage
 from rewinddb.app.storage_files import open_storage
+from rewinddb.backup.service.automatic_backups import AutomaticBackups
 from rewinddb.backup.service.declared.service import DeclaredBackups
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure.local_purge import PurgePorts
@@ -72,7 +73,7 @@ class Features:
         self.departures = cluster.create_departures(ArchiveAtStop(self.backups.progress))
         self.succession = SuccessionService(context, self.backups, end_feeds)
         self.declared_backups = DeclaredBackups(context, self.backups)
-
+        self.automatic_backups = AutomaticBackups(context.documents, self.backups.archiver, self.backups.inventory)
         self._connect_history(context, storage)
 
         history = self.backups.history
@@ -151,6 +152,7 @@ class Features:
             self._kept_tables.tick,
             self.succession.tick,
             self.declared_backups.tick,
+            self.automatic_backups.tick,
             self._context.documents.queues.tick,
             self.replication.tick,
             self.cutover.tick,

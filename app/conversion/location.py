@@ -75,14 +75,19 @@ def locate(settings: Settings, own_files: Collection[Path] = (), *, expects_dire
             f"Cannot use the data directory {directory.absolute()}: {error.strerror}.",
             "It must be a directory that this user can read and write.",
         ) from error
-    issue = None if nearby is None else _unused(nearby, directory)
-    warnings = [] if issue is None else [issue.description]
-    if expects_directory:
-        warnings.append(
-            f"{directory.absolute()} has no data. RethinkDB's `serve` would refuse it, but this server initializes it. "
-            "To refuse a directory whose disk may not be mounted, add --expect-data."
+    if nearby is not None and not _has_other_source(settings):
+        raise Corrupt(
+            f"{directory.absolute()} has no data, but the RethinkDB data directory {nearby} is next to it.",
+            f"To serve that, start with `{_flag(nearby)}`. To start empty, give --data-dir another name, such as "
+            f"`{_flag(directory.absolute().with_name('empty_data'))}`.",
         )
-    return Location(directory, has_data=False, warnings=tuple(warnings), unused=issue)
+    if expects_directory and not _has_other_source(settings):
+        raise Corrupt(
+            f"{directory.absolute()} has no data, and RethinkDB's `serve` does not create any. Is its disk mounted?",
+            f"To start empty, run `rewinddb create --directory {shlex.quote(str(directory.absolute()))}` first.",
+        )
+    issue = None if nearby is None else _unused(nearby, directory)
+    return Location(directory, has_data=False, warnings=() if issue is None else (issue.description,), unused=issue)
 
 
 @contextmanager
@@ -124,9 +129,12 @@ def preview_location(settings: Settings, location: Location) -> Settings:
     return replace(settings, server=server, admin=admin)
 
 
+def _has_other_source(settings: Settings) -> bool:
+    return bool(settings.cluster.join or settings.cluster.peers or settings.bootstrap.vault)
+
+
 def _check_may_start_empty(settings: Settings, directory: Path, own_files: Collection[Path]) -> None:
-    has_other_source = settings.cluster.join or settings.cluster.peers or settings.bootstrap.vault
-    if directory.name == CONVERTED_DIR and is_rethinkdb_directory(directory.parent) and not has_other_source:
+    if directory.name == CONVERTED_DIR and is_rethinkdb_directory(directory.parent) and not _has_other_source(settings):
         raise Corrupt(
             f"{directory} has no data, and is where the RethinkDB data directory {directory.parent} is converted to. "
             "An empty database there would hide RethinkDB's data.",

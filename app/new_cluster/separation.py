@@ -21,7 +21,6 @@ from typing import Final
 from msgspec import UNSET, UnsetType
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, ExpectedLabel, VaultDocument, parse_backup
-from rewinddb.backup.service.succession.first_backup import FIRST_BACKUP
 from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS
 from rewinddb.backup.vaults.planning.successors import cluster_location
@@ -62,6 +61,8 @@ from rewinddb.server.system_tables.db_config import drop_effects
 from rewinddb.storage.checking import stored_index
 
 READ_BYTES: Final = 8 << 20
+
+FIRST_BACKUP: Final = "new cluster"  # `requested_by` and `schedule` of its first backup
 
 
 def separate(

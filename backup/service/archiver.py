@@ -23,7 +23,7 @@ from msgspec import UNSET
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.context import BackupContext
-from rewinddb.backup.service.documents import ARCHIVER_USER, BACKUPS, VAULTS, VaultDocument, new_backup
+from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.vault_places import place_effects
 from rewinddb.backup.vault_requests import (
@@ -65,6 +65,7 @@ UNAVAILABLE: Final = "unavailable"
 REFUSED: Final = "refused"
 PAUSED: Final = "paused"
 STOPPED: Final = "stopped"
+AWAITING_BACKUP: Final = "awaiting backup"
 BROKEN: Final = "broken: needs a new image"
 
 FIRST_RESTART_DELAY_S: Final = 1.0  # of a worker that failed; doubles until a segment is archived
@@ -392,14 +393,9 @@ class Archiver:
             self._supervisors[status.document.id].send(self._log_end(fetched))
 
     def _on_missed(self, status: ArchiveStatus, first: int, last: int) -> None:
-        """A change of members can cause a gap within the log limit, so no operator has been warned of it."""
         message = "vault %s lacks the log entries %d to %d, which were released; it needs a new base backup"
         log.error(message, status.name, first, last)
         self._update(status, lambda vault: replace(vault, missing=[first, last]))
-        if self._has_peers and status.document.required and not status.is_log_released:
-            job = new_backup([status.name], self._documents.now_ms(), ARCHIVER_USER)
-            queued = self._documents.change(lambda catalog: [BACKUPS.put(catalog, job.id, job)])
-            queued.addErrback(ignore_logged_failure)
         status.is_log_released = False
 
     def _stop_if_stalled(self, status: ArchiveStatus, last: int, now_s: float) -> None:

@@ -34,7 +34,7 @@ TASK_KINDS: Final = (*SCHEDULED_TASKS, *IMAGE_TASKS)
 ACTIONS: Final = ("backup", *SCHEDULED_TASKS)
 DEPTHS: Final = ("manifest", "files", "rows")
 MAX_VERIFY_PARTS: Final = 10_000
-ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backup that follows a gap
+ARCHIVER_USER: Final = "archiver"  # `requested_by` of the base backups that the server takes by itself
 MAX_NAME_LENGTH: Final = 200
 
 

@@ -37,7 +37,13 @@ from rewinddb.backup.recovery.queries.write_search import (
 )
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
-from rewinddb.backup.service.table_successors import readable_uuids, successors, uuids_named, viewer_of
+from rewinddb.backup.service.table_successors import (
+    readable_periods,
+    readable_uuids,
+    successors,
+    uuids_named,
+    viewer_of,
+)
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -95,6 +101,7 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         writes_filter = dataclasses.replace(
             writes_filter,
             readable=None if env.permissions is None else readable_uuids(catalog, env.user),
+            readable_since={} if env.permissions is None else readable_periods(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
             folds=writes_filter.folds,
         )

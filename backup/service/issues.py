@@ -128,7 +128,7 @@ class BackupIssues:
             first, last = status.document.missing
             text = (
                 f"Vault {name} lacks the log entries {first} to {last}, which had to be released. Points in time "
-                "between them and the next base backup cannot be restored. Take a new backup."
+                "between them and the next base backup cannot be restored."
             )
             yield Issue.critical("backup_vault_broken", name, text, {**info, "missing": [first, last]})
         elif status.is_log_released:
@@ -155,22 +155,16 @@ class BackupIssues:
 
     def _loss_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault has lost its backups or part of its log."""
-        name, listing = vault.name, self._inventory.listing(vault)
-        info = {"vault": name, "url": vault.url}
+        name, info = vault.name, {"vault": vault.name, "url": vault.url}
         if self._inventory.has_lost_all(vault):
-            text = (
-                f"Vault {name} has lost all its whole-server backups, so it cannot be restored. Take a new backup: "
-                "`rewinddb backup`."
-            )
+            text = f"Vault {name} has lost all its whole-server backups, and cannot be restored until it has a new one."
             yield Issue.critical("backup_lost", name, text, info)
-        elif listing is not None and listing.ranges and not vault.missing:
-            restorable = max(found.last_index for found in listing.ranges)
-            if restorable < (listing.log.last_index or 0):
-                text = (
-                    f"Vault {name} has lost part of the log after entry {restorable}, so later points in time cannot "
-                    "be restored from it. Take a new backup: `rewinddb backup`."
-                )
-                yield Issue.critical("backup_lost", name, text, {**info, "restorable_index": restorable})
+        elif (restorable := self._inventory.restorable_until(vault)) is not None:
+            text = (
+                f"Vault {name} has lost part of the log after entry {restorable}, so later points in time cannot "
+                "be restored from it until it has a new base backup."
+            )
+            yield Issue.critical("backup_lost", name, text, {**info, "restorable_index": restorable})
 
     def _promise_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault restores the latest state, but not all that its policy and holds cover."""
@@ -203,10 +197,7 @@ class BackupIssues:
             yield Issue.critical("backup_too_old", "all", text, {"age": round(age_s)})
         for vault in vaults:
             if self._awaits_first_backup(vault):
-                text = (
-                    f"Vault {vault.name} holds no backup of the whole server that this cluster has taken. "
-                    f"Take one: `rewinddb backup --vault {vault.name}`."
-                )
+                text = f"Vault {vault.name} holds no backup of the whole server yet, and cannot be restored."
                 yield Issue.warning("backup_too_old", f"vault {vault.name}", text, {"age": None, "vault": vault.name})
 
     def _awaits_first_backup(self, vault: VaultDocument) -> bool:

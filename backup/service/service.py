@@ -17,7 +17,16 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.service.archiver import OK, REFUSED, STARTING, UNAVAILABLE, Archiver, ArchiveStatus, ServerLog
+from rewinddb.backup.service.archiver import (
+    AWAITING_BACKUP,
+    OK,
+    REFUSED,
+    STARTING,
+    UNAVAILABLE,
+    Archiver,
+    ArchiveStatus,
+    ServerLog,
+)
 from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, LogExtent
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
@@ -287,7 +296,7 @@ class BackupService:
         status, errors = self.archiver.statuses.get(vault_id), self.peers.access_errors(vault_id)
         protection = self.inventory.protection(vault_id, self.context.data_dir)
         return VaultStatus(
-            state=STARTING if status is None else status.display_state,
+            state=STARTING if status is None else self._shown_state(status),
             error=None if status is None else status.error or None,
             gap=None if status is None else round(self.archiver.gap_s(status), 3),
             shipped_index=None if status is None else status.shipped_index,
@@ -296,6 +305,12 @@ class BackupService:
             storage_warning=protection.warning,
             servers={server: CHECKING if error is None else error or OK for server, error in errors.items()},
         )
+
+    def _shown_state(self, status: ArchiveStatus) -> str:
+        """A vault is `ok` only once it can restore."""
+        if status.display_state != OK or not self.inventory.lacks_base(status.document):
+            return status.display_state
+        return STARTING if self.inventory.listing(status.document) is None else AWAITING_BACKUP
 
     def _local_recovery_window(self) -> RecoveryWindow:
         catalog = self.documents.catalog()
@@ -310,7 +325,7 @@ class BackupService:
             vault_id=vault.id,
             name=vault.name,
             url=vault.url,
-            state=status.display_state,
+            state=self._shown_state(status),
             is_up=status.state not in (UNAVAILABLE, REFUSED),
             gap_s=self.archiver.gap_s(status),
             shipped_index=status.shipped_index or 0,
@@ -352,14 +367,14 @@ class BackupService:
                 self.key_filters.start(extent, self.history.current_log())
 
     def _list_vaults_if_due(self) -> None:
-        """Lists each vault periodically, and immediately when its state changes or it gets a policy."""
+        """Lists each vault periodically, and immediately when its state or location changes or it gets a policy."""
         now_s = self.launcher.seconds()
         for status in self.archiver.statuses.values():
             vault = status.document
             if not vault.claimed or status.display_state == STARTING:
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
-            current = (status.state, bool(vault.retention))
+            current = (status.state, bool(vault.retention), vault.url, vault.added_s)
             if state != current or now_s - listed_s >= self._listing_interval_s(status):
                 self._listed[vault.id] = (now_s, current)
                 self.tasks.list_in_background(vault)
@@ -367,7 +382,8 @@ class BackupService:
     def _listing_interval_s(self, status: ArchiveStatus) -> float:
         if self.inventory.is_missing(status.document) and status.state != UNAVAILABLE:
             return MISSING_RETRY_S  # no archiver will report its return
-        if self._is_listing_behind(status):
+        is_unlisted = status.state == OK and self.inventory.listing(status.document) is None
+        if is_unlisted or self._is_listing_behind(status):
             return LIST_RETRY_S
         return listing_interval_s(self.inventory.listing(status.document))
 

@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from rewinddb.backup.recovery.queries.past_access import Viewer
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect, encode
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, PutSystem
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.users import HISTORY, USERS, User, current_grants
-from rewinddb.reql.context.historical_permissions import DROPPED_GRANTS, latest_successor
+from rewinddb.reql.context.historical_permissions import (
+    DROPPED_GRANTS,
+    HistoricalTable,
+    first_readable_index,
+    latest_successor,
+)
 
 
 def successor_of(catalog: Catalog, uuid: str) -> Table | None:
@@ -47,10 +53,22 @@ def readable_uuids(catalog: Catalog, user: str) -> frozenset[str]:
     )
 
 
+def readable_periods(catalog: Catalog, user: str) -> dict[str, int]:
+    """The first log entry whose state a user may see, by the UUID of each table for which that is not the first."""
+    named = ((uuid, HistoricalTable(table.database, "", uuid, None)) for uuid, table in successors(catalog).items())
+    return {uuid: since for uuid, table in named if (since := first_readable_index(catalog, user, table))}
+
+
 def viewer_of(catalog: Catalog, user: str) -> Viewer:
     """Returns what a worker needs to check a user's permissions on the past. It has no credentials."""
-    grants = current_grants(catalog, user)
-    account = User(salt="", stored_key="", server_key="", iterations=0, has_password=True, permissions=grants)
+    account = User(salt="", stored_key="", server_key="", iterations=0, has_password=True)
+    if (stored := USERS.get(catalog, user)) is not None:
+        account = replace(account, permissions=stored.permissions, read_since=stored.read_since)
+    return Viewer(user, access_catalog(catalog, {user: account}), readable_uuids(catalog, user))
+
+
+def access_catalog(catalog: Catalog, users: Mapping[str, User]) -> bytes:
+    """Encodes the effects that create these users, and all of a catalog that decides on their access to the past."""
     effects: list[Effect] = [
         *(CreateDatabase(one.uuid, one.name) for one in catalog.databases_by_uuid.values()),
         *(
@@ -58,6 +76,6 @@ def viewer_of(catalog: Catalog, user: str) -> Viewer:
             for one in catalog.tables.values()
         ),
         *(PutSystem(DROPPED_GRANTS.name, *record) for record in catalog.documents(DROPPED_GRANTS.name).items()),
-        USERS.put(Catalog(), user, account),
+        *(USERS.put(Catalog(), name, user) for name, user in users.items()),
     ]
-    return Viewer(user, encode(effects, 0), readable_uuids(catalog, user))
+    return encode(effects, 0)

@@ -117,6 +117,19 @@ class VaultInventory:
         latest_s = self._documents.now_ms() / 1000 + MAX_AHEAD_S
         return max((time_s for time_s in times if time_s <= latest_s), default=None)
 
+    def restorable_until(self, vault: VaultDocument) -> int | None:
+        """Returns the entry after which a vault has lost part of its log, unless a later backup has made up for it."""
+        entry = self._current(vault)
+        if entry is None or not entry.listing.ranges or vault.missing:
+            return None
+        restorable = max(found.last_index for found in entry.listing.ranges)
+        is_repaired = any(job.is_whole_server and at_s >= entry.seen_ms / 1000 for job, _, at_s in self._stored(vault))
+        return restorable if restorable < (entry.listing.log.last_index or 0) and not is_repaired else None
+
+    def lacks_base(self, vault: VaultDocument) -> bool:
+        """Whether a vault is not known to have a whole-server backup from which its log leads to the present."""
+        return bool(vault.missing) or self.newest_s(vault) is None or self.restorable_until(vault) is not None
+
     def age_s(self) -> float | None:
         """Returns the age of the newest whole-server backup in any vault, or None."""
         times = [self.newest_s(vault) for vault in self._documents.all(VAULTS).values()]

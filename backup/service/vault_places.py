@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from msgspec import UNSET
 
-from rewinddb.backup.service.documents import ARCHIVER_USER, BACKUPS, VAULTS, VaultDocument, change_images, new_backup
+from rewinddb.backup.service.documents import VAULTS, VaultDocument, change_images
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -34,13 +34,7 @@ def place_effects(
         was_mounted_late = vault.expected.is_absent and label != vault.label
         if was_mounted_late:
             updated = replace(updated, added=Timestamp.at(now_ms))
-            yield from _replace_hidden_backups(vault, now_ms, catalog)
+            # The volume hides the backups that were written onto its mount point.
+            yield from change_images(vault.name, lambda _, image: replace(image, expired=True), catalog)
     if updated != vault:
         yield VAULTS.put(catalog, vault.id, updated)
-
-
-def _replace_hidden_backups(vault: VaultDocument, now_ms: int, catalog: Catalog) -> Iterator[Effect]:
-    """The volume hides the backups that were written onto its mount point. Expires them, and queues a new one."""
-    yield from change_images(vault.name, lambda _, image: replace(image, expired=True), catalog)
-    job = new_backup([vault.name], now_ms, ARCHIVER_USER)
-    yield BACKUPS.put(catalog, job.id, job)

@@ -7,10 +7,10 @@ A write reports row errors in its result and not as an exception, and the surrou
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from rewinddb.branches.prepare.statements import table_of_write
+from rewinddb.branches.prepare.statements import PrepareFailed, is_conditional, table_of_write
 from rewinddb.model.errors import Path
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -19,6 +19,7 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.syntax.traits import WRITES_ROWS
 from rewinddb.reql.terms import has_trait
+from rewinddb.storage.machine import Machine
 
 CHANGED: Final = ("inserted", "replaced", "deleted")
 UNCHANGED: Final = "unchanged"
@@ -30,7 +31,9 @@ class WriteAudit:
     def __init__(self, query: Any) -> None:
         self._query = query
         self._writes: dict[Path, tuple[Term, Counter[str]]] = {}
+        self._run: set[Path] = set()
         self.first_error: str | None = None
+        self.is_stream = False
         self.has_effects = False  # whether the query has a write or an administrative term
 
     def compiler(self, maybe_yield: Callable[[], object]) -> Compiler:
@@ -44,6 +47,7 @@ class WriteAudit:
 
         def run_and_record(env: Env) -> Any:
             value = run(env)
+            self._run.add(path)
             for result in [held for _, held in value.items()] if isinstance(value, Grouped) else [value]:
                 counts.update({name: result.get(name, 0) for name in (*CHANGED, UNCHANGED)})
                 if result.get("errors") and self.first_error is None:
@@ -56,13 +60,13 @@ class WriteAudit:
         """Returns the counts of all write terms together, without those that are zero."""
         return dict(sum((counts for _, counts in self._writes.values()), Counter()))
 
-    def warnings(self) -> Iterator[str]:
-        """Yields a warning for each write term that changed nothing."""
-        if not self.has_effects:
-            yield "The query only reads. Use `update`, `replace` or `delete` to change rows."
+    def check(self, machine: Machine, place: str, answer: Any) -> None:
+        """Raises PrepareFailed if the query seems to be a mask, but has masked nothing."""
+        if not self.has_effects and (self.is_stream or isinstance(answer, list | dict)):
+            raise PrepareFailed(f"{place}: The query only reads. Use `update`, `replace` or `delete` to change rows.")
         for path, (term, counts) in self._writes.items():
-            if warning := no_change_warning(term, table_of_write(self._query, path), counts):
-                yield warning
+            if path in self._run or not is_conditional(self._query, path):
+                require_change(machine, place, term, table_of_write(self._query, path), counts)
 
 
 class _AuditingCompiler(Compiler):
@@ -78,11 +82,21 @@ class _AuditingCompiler(Compiler):
         return node
 
 
-def no_change_warning(term: Term, table: tuple[str, str] | None, counts: Mapping[str, int]) -> str:
-    """Returns the warning for a write with these counts, or "" if it changed a row. table: (database, name)."""
-    if any(counts.get(name) for name in CHANGED):
-        return ""
+def require_change(
+    machine: Machine, place: str, term: Term, table: tuple[str, str] | None, counts: Mapping[str, int]
+) -> None:
+    """Raises PrepareFailed if a write has changed no row of a table that has some. table: (database, name).
+
+    After a field is renamed, its mask matches nothing, and the branch would serve the real values.
+    """
+    database = None if table is None else machine.catalog.databases.get(table[0])
+    stored = None if table is None or database is None else database.tables.get(table[1])
+    if any(counts.get(name) for name in CHANGED) or (stored is not None and not machine.store.count(stored.table_id)):
+        return
     write = f"`{term.name.lower()}`" + (f" on `{'.'.join(table)}`" if table else "")
-    if matched := counts.get(UNCHANGED):
-        return f"{write} changed none of the rows that it matched ({matched:,})."
-    return f"{write} matched no row."
+    matched = counts.get(UNCHANGED)
+    outcome = f"changed none of the rows that it matched ({matched:,})" if matched else "matched no row"
+    raise PrepareFailed(
+        f"{place}: {write} {outcome}. Check its field names. If it may have nothing to do, write it as "
+        "r.branch(SELECTION.is_empty(), {}, WRITE)."
+    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import shutil
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -13,18 +13,19 @@ from typing import Any, Final
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.restore.index_build import build_indexes
 from rewinddb.branches.initialization import detach_effects
-from rewinddb.branches.prepare.audit import WriteAudit, no_change_warning
+from rewinddb.branches.prepare.audit import WriteAudit, require_change
 from rewinddb.branches.prepare.masking import rewrite_table
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import (
     PrepareBranch,
+    PrepareFailed,
     Statement,
     StatementReport,
     TableChange,
     plan_steps,
     read_statements,
 )
-from rewinddb.branches.prepare.table_changes import PrepareFailed, RowChange
+from rewinddb.branches.prepare.table_changes import RowChange
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import FolderInUse, ReqlError
@@ -50,7 +51,10 @@ def prepare_branch(request: PrepareBranch, pipe: SimplePipe) -> list[StatementRe
     folder = request.folder
     preparer = BranchPreparer(folder, pipe.step)
     with preparer.opened() as machine:
-        effects = [*detach_effects(machine.catalog, "", request.credential), *forget_keys_effects(machine.catalog)]
+        effects = [
+            *detach_effects(machine.catalog, "", request.accounts, request.start),
+            *forget_keys_effects(machine.catalog),
+        ]
         machine.apply([(machine.applied_index + 1, encode(effects, request.now_ms))])
     for step in plan_steps(read_statements(request.prepare)):
         if isinstance(step, Statement):
@@ -94,9 +98,10 @@ class BranchPreparer:
                 answer = OfflineWorld(machine).run(statement.query, audit)
             except ReqlError as error:
                 raise PrepareFailed(f"{statement.place}: {audit.first_error or error.message}") from error
-        if audit.first_error is not None:
-            raise PrepareFailed(f"{statement.place}: {audit.first_error}")
-        self._report(statement.place, answer, audit.totals(), audit.warnings())
+            if audit.first_error is not None:
+                raise PrepareFailed(f"{statement.place}: {audit.first_error}")
+            audit.check(machine, statement.place, answer)
+        self._report(statement.place, answer, audit.totals())
 
     def change_tables(self, statements: Sequence[TableChange]) -> None:
         """Scans each table once, however many statements change it. Raises PrepareFailed."""
@@ -109,6 +114,10 @@ class BranchPreparer:
             tables = [_table(machine.catalog, *name, found[0].statement.place) for name, found in by_table.items()]
             for table, of_table in zip(tables, by_table.values(), strict=True):
                 self._change(machine, table, of_table)
+        _release_iterators()
+        with self.opened() as machine:
+            for one, change in zip(statements, changes, strict=True):
+                require_change(machine, one.place, one.kind, (one.database, one.table), change.counts)
         for table, of_table in zip(tables, by_table.values(), strict=True):
             changing = [one for one in of_table if one.counts["replaced"]]
             if changing and TableDefinition.of(table).unique_indexes:
@@ -117,8 +126,7 @@ class BranchPreparer:
                 self._check_schema(table, schema, changing[-1].statement.place)
         for statement, change in zip(statements, changes, strict=True):
             counts = dict(change.counts) or {"deleted" if statement.kind == Term.DELETE else "replaced": 0}
-            warning = no_change_warning(statement.kind, (statement.database, statement.table), counts)
-            self._report(statement.place, counts, change.counts, [warning] if warning else [])
+            self._report(statement.place, counts, change.counts)
 
     def _check_schema(self, table: Table, schema: str, place: str) -> None:
         """Checks a table that was rewritten past the commit gate. Raises PrepareFailed."""
@@ -139,9 +147,9 @@ class BranchPreparer:
                     index = f"`{name}` on table `{table.name}`"
                     raise PrepareFailed(f"{place}: {duplicates_message(index, examples)}")
 
-    def _report(self, place: str, result: Any, totals: Mapping[str, int], warnings: Iterable[str]) -> None:
+    def _report(self, place: str, result: Any, totals: Mapping[str, int]) -> None:
         shows_totals = isinstance(result, dict) and totals.items() <= result.items()
-        self.reports.append(StatementReport(place, result, {} if shows_totals else dict(totals), list(warnings)))
+        self.reports.append(StatementReport(place, result, {} if shows_totals else dict(totals)))
 
     def _change(self, machine: Machine, table: Table, changes: Sequence[RowChange]) -> None:
         scratch = self._folder.with_name("masked")

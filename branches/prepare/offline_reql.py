@@ -50,6 +50,10 @@ class ImmediateLog:
         self._pending = pending
 
     @property
+    def last_index(self) -> int:
+        return self._machine.applied_index
+
+    @property
     def applied_index(self) -> int:
         return self._machine.applied_index
 
@@ -132,6 +136,8 @@ class OfflineWorld:
         assert isinstance(answer, Response)
         if answer.kind == ATOM:
             return orjson.loads(answer.items[0])
+        if audit is not None:
+            audit.is_stream = True
         count = len(answer.items)
         while answer.cursor is not None:
             answer = answer.cursor.next_batch()

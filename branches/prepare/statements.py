@@ -15,8 +15,8 @@ from typing import Any, Final, NamedTuple
 import orjson
 from msgspec import Struct
 
-from rewinddb.model.errors import BadSetting, Path
-from rewinddb.model.users import StoredCredential
+from rewinddb.branches.accounts import Inheritance, ServerAccounts
+from rewinddb.model.errors import BadSetting, Path, RewindError
 from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
@@ -105,6 +105,17 @@ def table_of_write(query: Any, path: Path) -> tuple[str, str] | None:
     return _table_name(raw)
 
 
+def is_conditional(query: Any, path: Path) -> bool:
+    """Whether the term at `path` is within an `r.branch`."""
+    for frame in path:
+        term, arguments, options = _split_term(query)
+        if term == Term.BRANCH:
+            return True
+        children: Any = query if isinstance(query, dict) else {**dict(enumerate(arguments)), **options}
+        query = children.get(frame)
+    return False
+
+
 def _table_name(raw: Any) -> tuple[str, str] | None:
     """Returns (database, table) if the term is a table with literal names."""
     kind, arguments, options = _split_term(raw)
@@ -125,22 +136,26 @@ def _split_term(raw: Any) -> tuple[Any, list[Any], dict[str, Any]]:
     return kind, arguments, next((part for part in rest if isinstance(part, dict)), {})
 
 
+class PrepareFailed(RewindError):
+    """A statement failed, so there is no branch."""
+
+
 class StatementReport(Struct, frozen=True, omit_defaults=True):
     """The outcome of one statement. `totals` has its row counts, unless `result` shows them."""
 
     statement: str
     result: Any
     totals: dict[str, int] = {}
-    warnings: list[str] = []
 
 
 class PrepareBranch(SimpleRequest[list[StatementReport]], tag="prepare_branch", frozen=True, kw_only=True):
     """Runs statements on the storage directory `folder`, and erases the values that they replace.
 
-    The server's passwords and vault settings are erased too. For `prepare` and `credential`, see `BranchRequest`.
+    The server's passwords and vault settings are erased too. For `accounts` and `start`, see `account_effects`.
     """
 
     folder: pathlib.Path
     prepare: str
-    credential: StoredCredential | None
+    accounts: ServerAccounts
+    start: Inheritance | None
     now_ms: int

@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
-from rewinddb.branches.prepare.statements import TableChange
+from rewinddb.branches.prepare.statements import PrepareFailed, TableChange
 from rewinddb.model import datum as d
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import ReqlError
 from rewinddb.model.printing import print_datum
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.syntax.ids import Term
@@ -23,10 +23,6 @@ ROW_VARIABLE: Final = -1  # the number of the variable; drivers use positive one
 
 StoredRow = tuple[Any, bytes]
 """A row and the text that it is stored as."""
-
-
-class PrepareFailed(RewindError):
-    """A statement failed, so there is no branch."""
 
 
 def _function(body: Any) -> list[Any]:

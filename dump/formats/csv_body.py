@@ -24,19 +24,49 @@ _COMPARED_ROWS: Final = 5  # below a possible second header
 _MAX_LISTED_TABLES: Final = 10
 _MAX_SEARCHED_RECORDS: Final = 10_000  # for more tables, once the file is known to be unfit
 MIN_SHORT_FIELDS: Final = 3
+NO_VALUES: Final = "no values"
+_RANGES_PER_NOTE: Final = 50
+
+
+class SkippedLines:
+    """Names each line that is not imported, in notes of a bounded length."""
+
+    def __init__(self, name: str, note: Callable[[str], None]) -> None:
+        self._name = name
+        self._note = note
+        self._ranges: dict[str, list[list[int]]] = {}  # the first and last lines, by what they have
+
+    def add(self, line: int, content: str) -> None:
+        ranges = self._ranges.setdefault(content, [])
+        if ranges and ranges[-1][1] == line - 1:
+            ranges[-1][1] = line
+            return
+        if len(ranges) == _RANGES_PER_NOTE:
+            self.report()
+        self._ranges.setdefault(content, []).append([line, line])
+
+    def report(self) -> None:
+        for content, ranges in self._ranges.items():
+            listed = ", ".join(str(first) if first == last else f"{first} to {last}" for first, last in ranges)
+            lines = "line" if ranges[0][0] == ranges[-1][1] else "lines"
+            self._note(f"{self._name} has {content} in {lines} {listed}; skipped.")
+        self._ranges.clear()
 
 
 class RecordStream:
-    """The records of a file that are not empty, with a bounded lookahead."""
+    """The records of a file that are not empty, with a bounded lookahead. `line` is that of the latest one."""
 
-    def __init__(self, text: CsvReader, records: Iterator[list[str]]) -> None:
+    def __init__(self, text: CsvReader, records: Iterator[list[str]], skipped: SkippedLines) -> None:
         self.text = text
+        self.skipped = skipped
+        self.line = 0
         self._records = self._read(records)
         self._ahead: deque[tuple[list[str], int, bool]] = deque()
 
     def __iter__(self) -> Iterator[tuple[list[str], int, bool]]:
         """Yields the attributes of each `CsvRecord`, which is faster than creating one."""
         while record := self._ahead.popleft() if self._ahead else next(self._records, None):
+            self.line = record[1]
             yield record
 
     def take(self) -> CsvRecord | None:
@@ -55,6 +85,8 @@ class RecordStream:
             is_empty = not any(fields)  # spreadsheets save empty lines as `,,,`
             if not is_empty:
                 yield fields, line + 1, follows_gap
+            elif fields:
+                self.skipped.add(line + 1, NO_VALUES)
             line, follows_gap = self.text.line, is_empty
 
 
@@ -97,12 +129,14 @@ class TableBody:
         width, names, last_name, is_set_off = len(self._columns), self._names, self._names[-1:], False
         for fields, line, follows_gap in self._records:
             if fields[-1:] == last_name and is_repeated_header(names, fields):
+                self._records.skipped.add(line, "the names of the columns")
                 is_set_off = False
                 continue
             is_set_off |= follows_gap and self._gap_may_end_table
             if is_set_off or len(fields) < width or (len(fields) > width and "".join(fields[width:]).strip()):
                 record = CsvRecord(fields, line, is_set_off or follows_gap)
                 if not record.cells and len(fields) != width:
+                    self._records.skipped.add(line, NO_VALUES)
                     is_set_off = self._gap_may_end_table
                     continue
                 if self._begins_table(record):

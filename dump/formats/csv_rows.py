@@ -6,11 +6,13 @@ An implausible header is rejected, because the import would appear to succeed bu
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from types import MappingProxyType
 
 import orjson
 
-from rewinddb.dump.formats.csv_body import RecordStream, TableBody
+from rewinddb.dump.exact_values import STRING, type_error
+from rewinddb.dump.formats.csv_body import NO_VALUES, RecordStream, SkippedLines, TableBody
 from rewinddb.dump.formats.csv_header import (
     check_distinct,
     check_header,
@@ -43,6 +45,7 @@ def csv_rows(
     skip_lines: int | None = None,
     quoting: Quoting | None = None,
     is_exported: bool = False,
+    types: Mapping[str, str] = MappingProxyType({}),
     note: Callable[[str], None] = lambda text: None,
 ) -> Iterator[list[bytes]]:
     """Yields a file's rows as JSON texts, in batches. Raises UnfitArchive if it is malformed.
@@ -56,17 +59,13 @@ def csv_rows(
         skip_lines: number of lines above the header; None to detect a title.
         quoting: None to detect it.
         is_exported: `export` wrote the file, so its first line is the header whatever it looks like.
+        types: those of the fields of an existing table. A value in a column of another type than strings is refused.
         note: receives messages about what was detected.
     """
     text = CsvReader(read, name)
     text.skip(skip_lines or 0)
-    declared = text.read_separator_line()
-    if delimiter is not None and declared not in (None, delimiter):
-        raise UnfitArchive(
-            f"The first line of {name} says that {format_delimiter(declared)} separates the fields, "
-            f"not {format_delimiter(delimiter)}.",
-            f"Use --delimiter {format_delimiter(declared)}.",
-        )
+    skipped = SkippedLines(name, note)
+    declared = _read_declaration(text, delimiter, skipped, name)
     lines, is_complete = text.peek()
     if header is None and not is_exported and _JSON_START.match("".join(lines[:2])):
         raise UnfitArchive(f"{name} is JSON, not CSV.", "Use --format json.")
@@ -90,7 +89,7 @@ def csv_rows(
         note(f"{name} has the names of its columns in line {text.line + 1}; the lines above it are skipped.")
     if has_header and effective != " " and not is_exported:
         text.detect_padding(effective)
-    records = RecordStream(text, text.records(effective, "csv" if is_exported else quoting))
+    records = RecordStream(text, text.records(effective, "csv" if is_exported else quoting), skipped)
     first = records.take() if has_header else None
     if header is not None:
         names = list(header)
@@ -110,7 +109,33 @@ def csv_rows(
         rows = _exported_rows(records, columns, name)
     else:
         rows = TableBody(records, names, first, name, note, is_named=header is not None, layout_options=options).rows()
-    yield from _batches(rows, columns)
+    yield from _batches(_checked(rows, columns, types, records, name) if types else rows, columns)
+    skipped.report()
+
+
+def _read_declaration(text: CsvReader, delimiter: str | None, skipped: SkippedLines, name: str) -> str | None:
+    """Returns the delimiter that a first line such as `sep=;` declares."""
+    above, declared = text.line, text.read_separator_line()
+    if text.line > above:
+        skipped.add(text.line, "a declaration")
+    if delimiter is not None and declared not in (None, delimiter):
+        raise UnfitArchive(
+            f"The first line of {name} says that {format_delimiter(declared)} separates the fields, "
+            f"not {format_delimiter(delimiter)}.",
+            f"Use --delimiter {format_delimiter(declared)}.",
+        )
+    return declared
+
+
+def _checked(
+    rows: Iterator[list[str]], columns: list[str], types: Mapping[str, str], records: RecordStream, name: str
+) -> Iterator[list[str]]:
+    typed = [(at, column) for at, column in enumerate(columns) if types.get(column, STRING) != STRING]
+    for fields in rows:
+        for at, column in typed:
+            if any(fields[at : at + 1]):
+                raise type_error(name, records.line, column, STRING, types[column])
+        yield fields
 
 
 def _format_columns(columns: list[str]) -> str:
@@ -123,6 +148,7 @@ def _check_header(header: CsvRecord, records: RecordStream, name: str, options: 
     is_quoted, names = records.text.is_in_quotes, [field.strip() for field in header.fields]
     if any(_is_underline(record.fields, names) for record in records.peek(1)):
         records.take()
+        records.skipped.add(records.line, "an underline")
     rows = records.peek()
     try:
         check_header(header, rows, name, options)
@@ -139,6 +165,8 @@ def _exported_rows(records: RecordStream, columns: list[str], name: str) -> Iter
             yield fields
         elif len(fields) > 1 or not fields[0].isspace():
             raise column_count_error(fields, columns, line, name)
+        else:
+            records.skipped.add(line, NO_VALUES)
 
 
 def _is_underline(fields: list[str], names: list[str]) -> bool:

@@ -66,6 +66,7 @@ class JsonRowSplitter:
         self._may_be_empty = may_be_empty
         self._pending = b""
         self._unscanned: list[bytes] = []  # chunks after `_pending` that have not been scanned yet
+        self._latest = b""  # the end of the input, which has the rows that were returned last
         self._newline_count = 0  # newlines in all input so far
         self.is_array: bool | None = None
         self._ended = False
@@ -88,7 +89,7 @@ class JsonRowSplitter:
             length = len(self._pending) + sum(map(len, self._unscanned))
             if length < min(self._rescan_at_bytes, self._max_row_bytes):
                 return []
-        text = self._take_pending()
+        text = self._latest = self._take_pending()
         if self.is_array is None:
             text = self._begin(text)
         if self._ended:
@@ -102,6 +103,11 @@ class JsonRowSplitter:
         self._rescan_at_bytes = 2 * len(self._pending) if len(self._pending) >= _MAX_LINE_BYTES else 0
         return rows
 
+    def line_of(self, row: bytes, text: bytes) -> int:
+        """Returns the line of a text in one of the rows that were returned last."""
+        at = self._latest.find(text, max(self._latest.find(row), 0))
+        return self._newline_count - self._latest.count(b"\n", max(at, 0)) + 1
+
     def _take_pending(self) -> bytes:
         text = b"".join((self._pending, *self._unscanned))
         self._pending, self._unscanned = b"", []
@@ -109,7 +115,7 @@ class JsonRowSplitter:
 
     def finish(self) -> list[bytes]:
         """Returns the remaining rows. Raises UnfitArchive if the file is truncated."""
-        rest = self._take_pending()
+        rest = self._latest = self._take_pending()
         if self.is_array is None:
             if self._may_be_empty:
                 return []

@@ -185,6 +185,8 @@ def test_restore_loads_directories_and_refuses_loss_without_salvage(start, tmp_p
         r.db_drop("saved").run(conn)
 
         run_cli("restore", clean.path, *at)
+        (password := tmp_path / "password").write_text(PASSWORDS["admin"])
+        at += ("--password-file", password)
         run_cli("restore", clean.path, "-i", "shop.people", *at, expect=1)
         run_cli("restore", clean.path, "-i", "shop.people", "--force", *at)
         run_cli("restore", a, b, c, cluster.folder / "b_old", *at)
@@ -192,7 +194,7 @@ def test_restore_loads_directories_and_refuses_loss_without_salvage(start, tmp_p
     assert without_ids(answers["tables"]) == without_ids(clean.answers["tables"] | cluster.answers["tables"])
     assert answers["databases"].keys() == clean.answers["databases"].keys()
     assert answers["permissions"] == clean.answers["permissions"]
-    check_logins(server, PASSWORDS.keys() - {"admin"})
+    check_logins(server, PASSWORDS.keys())
 
 
 @pytest.mark.needs("rethinkdb")
@@ -255,6 +257,7 @@ def test_vault_wins_over_rethinkdb_files_unless_it_is_empty(start, tmp_path):
 
 
 def test_empty_server_beside_rethinkdb_has_an_issue_until_it_has_a_table(start, tmp_path):
+    start(*ALONE, data_dir=tmp_path / "rewinddb_data").stop()
     old = Recording("killed", tmp_path).path.rename(tmp_path / "rethinkdb_data")
     server = start(*ALONE, data_dir=tmp_path / "rewinddb_data")
     assert f"`rewinddb serve --data-dir {old}`" in server.output

@@ -3,6 +3,7 @@
 
 import json
 import shutil
+from unittest.mock import ANY
 
 import pytest
 from rethinkdb import r
@@ -40,10 +41,14 @@ def test_cluster_takes_a_backup_when_it_returns_after_its_successor_has_expired_
     _, conn = promote(standby)
     wait_until(lambda: is_closed(application), "the end of the old connection")
     application = primary.connect()
-    assert KEYS.run(application) == [1]
+    assert KEYS.run(application, read_mode="outdated") == [1]
+    for stale in (KEYS, r.table("t").get(1), r.table("t").get(1)["id"], r.table("t").count()):
+        for _ in range(3):  # a repeated query takes a faster path
+            with pytest.raises(r.ReqlOpFailedError, match="outdated"):
+                stale.run(application)
     wait_until(lambda: SYSTEM.table("backups")["state"].contains("successful").run(conn), "the first backup")
     expired = json.loads(run_cli("expire", "--vault", url, "--keep-images", 2, "--json").stdout)
-    assert (expired["images"], expired["consolidated"]) == ([last["depends_on"]], [last["image"]])
+    assert (expired["images"], expired["consolidated"]) == ([ANY, last["depends_on"]], [last["image"]])
     assert on(standby.process, "verify", "--depth", "rows")["result"]["main"]["images"] == 2
     run_cli("expire", "--vault", url, "--keep-images", 1)
     assert not any(tmp_path.glob("vault/log/*"))

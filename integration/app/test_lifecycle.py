@@ -188,7 +188,7 @@ def test_initial_password_applies_to_an_existing_admin_without_one(start, tmp_pa
 
 @pytest.mark.not_deployed("it needs a server without a password")
 def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
-    assert "has no password" in start("--bind", "all").output
+    assert "has no password" in start("--bind", "all", "--no-require-password").output
     secret = tmp_path / "secret"
     secret.write_text("correct horse\n")
     safe = start("--bind", "all", "--initial-password-file", str(secret), data_dir=tmp_path / "other")
@@ -197,10 +197,8 @@ def test_exposed_port_without_a_password_logs_a_warning(start, tmp_path):
 
 @pytest.mark.not_deployed("it stops its server")
 def test_require_password_refuses_to_expose_a_port(start, tmp_path):
-    """With the container's environment: for a new directory, and for one whose admin has no password."""
-    of_image = re.findall(r"(REWINDDB_\w+)=(\S+)", (ROOT / "deploy/Dockerfile").read_text())
-    assert of_image
-    required = {**os.environ, **dict(of_image)}
+    """For a new directory, and for one whose admin has no password."""
+    required = dict(os.environ)
     folder = tmp_path / "data"
     flags = ["serve", "--bind", "all", "--data-dir", str(folder), *FREE_PORTS]
     refused = rewinddb(*flags, environment=required)
@@ -216,7 +214,9 @@ def test_require_password_refuses_to_expose_a_port(start, tmp_path):
     assert "Listening" not in refused.stdout
 
     given = start("--bind", "all", data_dir=folder, environment={**required, "REWINDDB_PASSWORD": "correct horse"})
-    given.connect(password="correct horse").close()
+    with given.connect(password="correct horse") as conn:
+        removal = r.db("rethinkdb").table("users").get("admin").update({"password": False}).run(conn)
+        assert "needs a password" in removal["first_error"]
     assert given.stop() == 0, given.output
     again = start("--bind", "all", data_dir=folder, environment=required)
     again.connect(password="correct horse").close()
@@ -224,7 +224,7 @@ def test_require_password_refuses_to_expose_a_port(start, tmp_path):
 
 @pytest.mark.not_deployed("it uses its server's process")
 def test_json_log_has_one_object_per_line(start):
-    server = start("--log-format", "json", "--log-level", "debug", "--bind", "all")
+    server = start("--log-format", "json", "--log-level", "debug", "--bind", "all", "--no-require-password")
     logged = [json.loads(line) for line in server.lines if line.startswith("{")]
     assert any("has no password" in entry["message"] and entry["level"] == "warning" for entry in logged)
 

@@ -51,12 +51,12 @@ def test_introductory_example(filled):
     r.db("mydb").table_drop("mytable").run(conn)
     assert r.db("mydb").restore().run(conn)["state"] == "successful"
     assert sorted(MYTABLE["name"].run(conn)) == ["Jane", "John"]
-    [logged] = SYSTEM.table("backup_log").filter({"event": "backup successful"}).run(conn)
+    [logged] = SYSTEM.table("backup_log").filter({"event": "backup successful", "name": backup["name"]}).run(conn)
     assert (logged["name"], logged["databases"], logged["rows"]) == (backup["name"], ["mydb"], 2)
     assert logged["bytes"] > 0 and logged["log_index"] == backup["log_index"] and logged["seconds"] > 0
     assert logged["where"][0]["vault"] == "main"
     wait_until(lambda: "backup successful" in server.output)
-    [listed] = r.db("mydb").backups().run(conn)
+    [listed, _] = r.db("mydb").backups().run(conn)  # and the first one, of the whole server
     assert listed["id"] == backup["id"]
 
 
@@ -65,7 +65,7 @@ def test_backup_of_tables_and_of_the_whole_server(filled):
     conn.use("mydb")
     assert r.table("mytable").backup(name="one table", hold=True).run(conn)["tables"] == ["mydb.mytable"]
     assert r.backup().run(conn)["rows"] == 2
-    assert [row["name"] for row in r.table("mytable").backups().run(conn)][-1] == "one table"
+    assert [row["name"] for row in r.table("mytable").backups().run(conn)][-2] == "one table"
     with pytest.raises(rewinddb.r.errors.ReqlUserError, match=r"nothing.* does not exist"):
         r.db("mydb").backup(vault="nothing").run(conn)
     with pytest.raises(rewinddb.r.errors.ReqlOpFailedError):
@@ -182,7 +182,7 @@ def test_every_task(filled, tmp_path):
     shipped(conn)
     for depth in ("manifest", "files", "rows"):
         [result] = done(conn, "backup_tasks", task="verify", depth=depth)["result"].values()
-        assert (result["problems"], result["images"]) == ([], 2)
+        assert (result["problems"], result["images"]) == ([], 3)
     [result] = done(conn, "backup_tasks", task="drill")["result"].values()
     assert result["rows"] == 102 and result["restore_seconds"] > 0 and result["compared_with_log"]
     MYTABLE.insert({"n": "new"}).run(conn)
@@ -194,10 +194,12 @@ def test_every_task(filled, tmp_path):
     done(conn, "backup_tasks", task="verify", depth="rows", vault="second")
     SYSTEM.table("vaults").filter({"name": "main"}).update({"retention": {"keep_images": 1}}).run(conn)
     [planned] = done(conn, "backup_tasks", task="expire", vault="main", dry_run=True)["result"].values()
-    assert len(planned["images"]) == 2
+    assert len(planned["images"]) == 3
     done(conn, "backup_tasks", task="expire", vault="main")
     wait_until(lambda: len(vault(conn)["inventory"]["images"]) == 1)
-    wait_until(lambda: all(row["images"][0].get("expired") for row in r.backups().run(conn)))
+    wait_until(
+        lambda: all(row["images"][0].get("expired") for row in r.backups().run(conn) if row["vaults"] == ["main"])
+    )
 
 
 def test_named_images_are_found_in_any_vault(filled, tmp_path):
@@ -214,7 +216,7 @@ def test_named_images_are_found_in_any_vault(filled, tmp_path):
     _, error = job(conn, "backup_tasks", task="hold", images=["nothing"])
     assert "There is no base backup nothing in any of the vaults main, second" in error
     done(conn, "backup_tasks", task="delete", images=[only["image"]])
-    wait_until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]] == [both["image"]])
+    wait_until(lambda: [image["image"] for image in vault(conn)["inventory"]["images"]][1:] == [both["image"]])
 
 
 def test_failing_vault_fails_the_backup_with_its_own_error(filled, tmp_path):
@@ -358,7 +360,9 @@ def test_table_dropped_during_its_backup(filled):
     MYTABLE.insert([{"text": "x" * 500} for _ in range(5000)]).run(conn)
     SYSTEM.table("backups").insert({"id": "b", "databases": ["mydb"]}).run(conn)
     r.db_drop("mydb").run(conn)
-    row = wait_until(lambda: next(iter(SYSTEM.table("backups").filter(~r.row["finished"].eq(None)).run(conn)), None))
+    row = wait_until(
+        lambda: next(iter(SYSTEM.table("backups").get_all("b").filter(~r.row["finished"].eq(None)).run(conn)), None)
+    )
     assert row["rows"] == 5002 if row["state"] == "successful" else "does not exist" in row["error"]
     done(conn)
     done(conn, "backup_tasks", task="verify", depth="rows")

@@ -63,7 +63,7 @@ def test_new_leader_continues_archiving(cluster, tmp_path):
         leader.start()
         cluster.wait_for_voters(3)
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]
-    assert (report["problems"], report["images"]) == ([], 3)
+    assert (report["problems"], report["images"]) == ([], 4)
     assert done(conn, "backup_tasks", task="drill")["result"]["main"]["rows"] == 3600
 
 
@@ -77,7 +77,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     row = done(conn, name="first")
     assert row["server"] in [follower.name for follower in cluster.followers()]
     assert (row["rows"], row["warnings"], row["state"]) == (3000, [], "successful")
-    logged = SYSTEM.table("backup_log").filter({"event": "backup successful"}).nth(0).run(conn)
+    logged = SYSTEM.table("backup_log").filter({"event": "backup successful", "name": "first"}).nth(0).run(conn)
     assert logged["server"] == row["server"] and f"by server {row['server']}" in logged["message"]
     for member in cluster.members:  # every member gives the same answer
         with member.connect() as other:
@@ -85,7 +85,7 @@ def test_follower_takes_the_backup(cluster, tmp_path):
     wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     shipped(conn)
     assert restored_rows(tmp_path / "vault", tmp_path / "new") == written
-    [image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
+    [_, image] = done(conn, "backup_tasks", task="look")["result"]["main"]["images"]
     assert (image["log_index"], image["rows"]) == (row["log_index"], 3000)
     r.table("t").get(written.pop()["id"]).delete().run(conn)
     second = done(conn)
@@ -109,7 +109,7 @@ def test_leader_takes_the_backup_if_followers_lack_the_secret(tmp_path, monkeypa
         assert sorted(warning[:16] for warning in row["warnings"]) == ["not taken by s2:", "not taken by s3:"]
         assert all("OPTION_OF_THE_STORE, which is not set" in warning for warning in row["warnings"])
         report = done(conn, "backup_tasks", task="verify", depth="files")["result"]["main"]
-        assert (report["problems"], report["images"]) == ([], 1)
+        assert (report["problems"], report["images"]) == ([], 2)
     finally:
         cluster.close()
 
@@ -139,7 +139,7 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
     assert done(conn)["rows"] == 1010
     wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
     report = done(conn, "backup_tasks", task="verify", depth="rows")["result"]["main"]
-    assert (report["problems"], report["images"]) == ([], 2)
+    assert (report["problems"], report["images"]) == ([], 3)
 
 
 def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, tmp_path):
@@ -218,7 +218,7 @@ def test_partitioned_follower_gives_up_and_another_takes_over(cluster, tmp_path)
     wait_until(lambda: not list((victim.folder / "backup").glob("checkpoint-*")))  # while it is still partitioned
     cluster.heal()
     cluster.wait_for_voters(3)
-    assert image_count(tmp_path / "vault") == 1
+    assert image_count(tmp_path / "vault") == 2
     assert done(conn, "backup_tasks", task="verify", depth="files")["result"]["main"]["problems"] == []
 
 
@@ -235,6 +235,6 @@ def test_leadership_transfer_fails_the_running_backup(cluster, tmp_path):
     row = ended(conn)
     assert row["state"] == "failed" and "interrupted" in row["error"]  # either leader may record it
     wait_until(lambda: not list(tmp_path.glob("s*/backup/checkpoint-*")))
-    assert image_count(tmp_path / "vault") == 0
+    assert image_count(tmp_path / "vault") == 1
     patiently(lambda: vault(conn)["state"] == "ok")
-    assert done(conn)["rows"] == 1000 and image_count(tmp_path / "vault") == 1
+    assert done(conn)["rows"] == 1000 and image_count(tmp_path / "vault") == 2

@@ -9,7 +9,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, shipped, without_automatic_backups
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
@@ -49,9 +49,11 @@ def test_backup_goes_to_the_named_vaults(shop, tmp_path):
     row = json.loads(said)
     assert [image["vault"] for image in row["images"]] == ["third", "near"]
     assert len({image["image"] for image in row["images"]}) == 1 and row["rows"] == ROWS
-    assert [len(list((tmp_path / name / "images").glob("*/manifest"))) for name in ("third", "near")] == [1, 1]
-    assert not (tmp_path / "far" / "images").exists()
-    assert "Vault far holds no backup of the whole server" in command("status", "-c", port)[0]
+    assert [len(list((tmp_path / name / "images").glob("*/manifest"))) for name in ("third", "near", "far")] == [
+        2,
+        2,
+        1,
+    ]
     _, why = command("backup", "-c", port, "--vault", "near", "--vault", "nowhere", expect=1)
     assert "Vault `nowhere` does not exist" in why
 
@@ -78,7 +80,7 @@ def test_vault_that_cannot_be_listed_is_an_error(shop, tmp_path):
     (tmp_path / "far").rename(tmp_path / "unmounted")
     said, why = command("backups", "-c", port, "--json", expect=1)
     assert "vault far cannot be listed" in why
-    assert {vault["name"]: len(vault["images"]) for vault in json.loads(said)["vaults"]} == {"near": 1, "far": 0}
+    assert {vault["name"]: len(vault["images"]) for vault in json.loads(said)["vaults"]} == {"near": 2, "far": 0}
 
 
 def test_suggested_command_removes_a_damaged_backup_that_exports_pass_over(shop, tmp_path):
@@ -142,10 +144,10 @@ def test_task_row_shows_phase_and_percent_throughout(shop):
 
 
 def test_emptied_vault_is_reported(start, tmp_path):
-    server = start()
+    server = start(command=without_automatic_backups())
     port = f"localhost:{server.port}"
     with server.connect() as conn:
-        add_vault(conn, f"file://{tmp_path}/vault")
+        add_vault(conn, f"file://{tmp_path}/vault", state="awaiting backup")
         done(conn)
         done(conn, "backup_tasks", task="verify")
         assert "verified: " in command("backups", "-c", port)[0]
@@ -155,7 +157,7 @@ def test_emptied_vault_is_reported(start, tmp_path):
         wait_until(lambda: "its vault.json" in str(list(SYSTEM.table("current_issues")["description"].run(conn))))
         assert re.search(r"Critical: .*vault main", command("status", "-c", port, expect=1)[0])
         command("vault", "remove", "main", "-c", port)
-        add_vault(conn, f"file://{tmp_path}/vault")
+        add_vault(conn, f"file://{tmp_path}/vault", state="awaiting backup")
         wait_until(lambda: list(SYSTEM.table("current_issues")["type"].run(conn)) == ["backup_lost"])
         assert r.backups().run(conn)[0]["images"][0]["lost"]
         assert "verified" not in command("backups", "-c", port)[0]

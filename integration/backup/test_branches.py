@@ -183,12 +183,12 @@ def test_users_get_new_password_and_keep_permissions(serve):
     with pytest.raises(errors.ReqlAuthError):
         enter(row, password=PASSWORD)
     assert r.table_list().run(enter(row, password=row["password"])) == ["t"]
-    ann = enter(row, user="ann", password=row["password"])
+    ann = enter(row, user="ann", password=row["passwords"]["ann"])
     assert r.table("t").count().run(ann) == 0
     with pytest.raises(errors.ReqlPermissionError):
         r.table("t").insert({}).run(ann)
     with pytest.raises(errors.ReqlPermissionError):
-        BRANCHES.run(enter(row, user="ann", password=row["password"]))
+        BRANCHES.run(enter(row, user="ann", password=row["passwords"]["ann"]))
     BRANCHES.get("staging").update({"reset": True}).run(conn)
     assert r.table_list().run(enter(row, password=row["password"])) == ["t"]
     assert "password" not in BRANCHES.get("staging").run(conn)
@@ -218,20 +218,18 @@ def test_branch_has_no_vaults_schedules_or_cluster(serve, tmp_path):
 
 
 @pytest.mark.not_deployed("it needs the web port of a single server")
-def test_write_hooks_and_http_are_off_unless_allowed(serve):
+def test_write_hooks_run_and_http_is_off_unless_allowed(serve):
     server = serve(reql={"http_enabled": True, "http_private_addresses": True})
     url = re.sub(r".* port (\d+)", r"http://127.0.0.1:\1/health/live", next(filter(HTTP_PORT.search, server.lines)))
     conn = server.connect()
     r.table_create("t").run(conn)
     r.table("t").set_write_hook(lambda _, old, new: new.merge({"hooked": True})).run(conn)
-    plain, allowed = make(conn, "plain"), make(conn, "allowed", allow=["http", "write_hooks"])
-    assert (plain["disabled_write_hooks"], "disabled_write_hooks" in allowed) == (["test.t"], False)
-    assert "--allow write_hooks" in said(server, "reset", "plain")[2]
-    for row, is_hooked in ((plain, False), (allowed, True)):
+    plain, allowed = make(conn, "plain"), make(conn, "allowed", allow=["http"])
+    for row, has_http in ((plain, False), (allowed, True)):
         inside = enter(row)
         r.table("t").insert({"id": 1}).run(inside)
-        assert r.table("t").get(1).has_fields("hooked").run(inside) is is_hooked
-        if is_hooked:
+        assert r.table("t").get(1).has_fields("hooked").run(inside)
+        if has_http:
             assert r.http(url).run(inside)
         else:
             with pytest.raises(errors.ReqlError, match="switched off"):
@@ -292,9 +290,9 @@ def test_run_reports_a_command_that_never_logs_in(serve):
     server = serve()
     assert said(server, "run", "--require-use", "--", sys.executable, "-c", PORT_PROBE)[0] == 1
     assert said(server, "run", "--require-use", "--", "sh", "-c", "exit 5")[0] == 5
-    for flags, warns in (((), True), (("--allow-unused",), False)):
+    for flags, fails in (((), True), (("--allow-unused",), False)):
         code, _, complaints = said(server, "run", *flags, "--", "true")
-        assert (code, "never connected" in complaints) == (0, warns)
+        assert (code, "never connected" in complaints) == (int(fails), fails)
     conn = server.connect()
     row = make(conn, "a")
     assert row["used"] is False
@@ -333,7 +331,9 @@ def test_command_output_and_errors(serve):
     server = serve()
     code, output, _ = said(server, "create", "staging", "--expires", "90m")
     port = int(re.search(r"staging is ready on port (\d+), with the data of ", output)[1])
-    [hint] = re.findall(rf"    (r.connect\(port={port}.*)\nIt will be dropped in 90 minutes.\n", output)
+    [hint] = re.findall(
+        rf"    (r.connect\(port={port}.*)\nIt will be dropped in 90 minutes, unless it is used.\n", output
+    )
     assert code == 0 and r.table_list().run(eval(hint)) == []
     assert re.search(rf"\nstaging +{port} +awake .* (89|90) minutes\n", said(server, "list")[1])
     assert said(server, "create", "x", "--expires", "soon")[0] == 2
@@ -358,7 +358,6 @@ users = r.table("users")
 users.update({"email": r.row["id"].coerce_to("string") + "@example.org"})
 users.update({"n": 1})
 r.table("notes").get(1).delete()
-[r.table(name).filter({"misspelled": True}).delete() for name in ["notes"]]
 """
 
 
@@ -374,11 +373,13 @@ def test_prepare_wipes_old_values_or_creates_nothing(serve, tmp_path):
         r.table("users").insert(rows, conflict="replace").run(conn)
     r.table("notes").insert([{"id": 1, "text": "hush"}, {"id": 2}]).run(conn)
     mask = tmp_path / "mask.py"
+    mask.write_text(MASK + "r.table('notes').filter({'text': 'absent'}).delete()")
+    code, _, complaints = said(server, "create", "masked", "--prepare", str(mask))
+    assert code == 1 and "mask.py:6" in complaints and "test.notes" in complaints
     mask.write_text(MASK)
     code, output, complaints = said(server, "create", "masked", "--prepare", str(mask))
     assert code == 0, complaints
     assert "mask.py:3: 3,000 replaced\n    mask.py:4: 3,000 replaced\n    mask.py:5: 1 deleted\n" in output
-    assert "mask.py:6" in complaints and "test.notes" in complaints
     inside = enter(BRANCHES.get("masked").run(conn))
     assert r.table("users").get_all("7@example.org", index="email").count().run(inside) == 1
     assert r.table("notes").count().run(inside) == 1
@@ -387,7 +388,7 @@ def test_prepare_wipes_old_values_or_creates_nothing(serve, tmp_path):
     assert traces_of(b"hush", folder) == []
     mask.write_text(MASK + "users.update({'email': r.row['fax']})")
     code, output, complaints = said(server, "create", "x", "--prepare", str(mask))
-    assert (code, output) == (1, "") and "mask.py:7: No attribute `fax` in object" in complaints
+    assert (code, output) == (1, "") and "mask.py:6: No attribute `fax` in object" in complaints
     assert names(conn) == ["masked"]
     assert [path.name for path in folder.iterdir()] == ["masked"]
 

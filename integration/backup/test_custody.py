@@ -33,11 +33,10 @@ def successor(start, tmp_path):
     """A server that was recovered from the vault `main`, while the volume of the vault `nas` is not mounted."""
     lost = start()
     with lost.connect() as conn:
-        for name in ("main", "nas"):
-            add_vault(conn, (tmp_path / name).as_uri(), name)
         r.table_create("t").run(conn)
         r.table("t").insert(ROWS[0]).run(conn)
-        done(conn)
+        for name in ("main", "nas"):
+            add_vault(conn, (tmp_path / name).as_uri(), name)
         r.table_create("after_the_backup").run(conn)
     lost.stop()
     (tmp_path / "nas").rename(tmp_path / "volume")

@@ -14,7 +14,7 @@ from integration.kit.clusters import free_port
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, restored_rows, shipped, vault
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.server_process import ServerProcess, StartupFailed
 
 NIGHTLY = {"name": "nightly", "cron": "0 3 * * *"}
 
@@ -97,7 +97,6 @@ def test_copy_takes_nothing_over_and_printed_steps_protect_it(serve, main, tmp_p
     paste(add, server)
     r.table("t").insert({"id": 1}).run(conn)
     shipped(conn)
-    assert "has no base backup" in run_cli(*restore, tmp_path / "unused", "--dry-run").stderr
     for command in others:
         paste(command, server)
     assert (vault(conn)["retention"], issues(conn, "bootstrap_vault_unused")) == (main["retention"], [])
@@ -139,22 +138,20 @@ def test_standby_claims_nothing_until_it_could_serve(serve, main, tmp_path):
 
 
 @pytest.mark.no_recovery_check("what its vault held before it got a key stays unencrypted")
-def test_key_that_protects_nothing_or_recovers_nothing_is_critical(serve, main, tmp_path):
+def test_declared_key_is_adopted_and_one_that_recovers_nothing_is_critical(serve, main, tmp_path):
     key, other = (str(tmp_path / name) for name in ("key", "other"))
     for file in (key, other):
         run_cli("vault", "key", file)
-    server, conn = serve("data", main | {"key_file": None})
+    with pytest.raises(StartupFailed, match="would not be encrypted"):
+        serve("data", main | {"key_file": None})
+    server, conn = serve("data", main)
     wait_for_one_backup(conn)
-    assert "`key_file`" in paste("rewinddb status", server, expect=1)
     assert ", not encrypted" in paste("rewinddb vault list", server)
     server.stop()
 
     server, conn = serve("data", main | {"key_file": key}, bootstrap={"vault": main["url"], "key_file": other})
-    [issue] = issues(conn, "backup_settings_differ")
-    assert issue["critical"]
-    paste("rewinddb drill", server)  # a key does not keep a recovery from reading what is unencrypted
-    for command in re.findall("`(rewinddb [^`]*)`", issue["description"]):
-        paste(command, server)
+    wait_until(lambda: list(SYSTEM.table("backups")["state"].run(conn)) == ["successful"] * 2, "an encrypted backup")
+    assert not issues(conn, "backup_settings_differ")
     assert ", encrypted" in paste("rewinddb vault list", server)
     assert "not in the keyring" in paste("rewinddb drill", server, expect=1)
     assert [one["critical"] for one in issues(conn, "bootstrap_vault_unused")] == [True]

@@ -30,10 +30,10 @@ def test_chain_survives_a_crash_and_is_restored_consolidated_and_expired(start, 
         return json.loads(command("backups", "--json").stdout)["vaults"][0]["images"]
 
     run_cli("vault", "key", tmp_path / "key")
-    add_vault(conn, f"file://{tmp_path}/vault", key_file=str(tmp_path / "key"))
     r.table_create("t").run(conn)
     TABLE.insert([{"id": at, "text": os.urandom(500).hex()} for at in range(2000)]).run(conn)
-    [full] = done(conn)["images"]
+    add_vault(conn, f"file://{tmp_path}/vault", key_file=str(tmp_path / "key"))
+    [full] = SYSTEM.table("backups")[0]["images"].run(conn)
     TABLE.get_all(*range(0, 2000, 100)).update({"seen": True}).run(conn)
     TABLE.get_all(7, 1999).delete().run(conn)
     server.kill()

@@ -288,7 +288,7 @@ def test_deletion_is_completed_after_a_kill(start, tmp_path, task, finished):
 
     assert world.report("backup_tasks", "d")[0]
     result = SYSTEM.table("backup_tasks").get("d")["result"]["main"].run(world.conn)
-    assert sorted(result["images"]) == sorted([first, second])
+    assert {first, second} <= set(result["images"]) and len(result["images"]) == 2 + (task == "expire")  # the first
     assert set(world.images()) & {first, second, last} == {last}
     assert SYSTEM.table("backups").get("b0")["images"][0]["expired"].run(world.conn)
 

@@ -16,7 +16,7 @@ from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster, branch_port_flags
 from integration.kit.damage import flip_bit, largest_file, make_rows, rows_directory
 from integration.kit.faults.patches import patched
-from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, without_automatic_backups
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
@@ -307,8 +307,8 @@ def test_masked_branch_has_no_byte_of_a_kept_table(start, tmp_path):
 
 
 def test_partial_backup_of_another_database_reports_a_revived_table(start, tmp_path):
-    server = start(command=KEEPING)
-    add_vault(conn := server.connect(), url := (tmp_path / "vault").as_uri())
+    server = start(command=without_automatic_backups(KEEPING))
+    add_vault(conn := server.connect(), url := (tmp_path / "vault").as_uri(), state="awaiting backup")
     r.db_create("shop").run(conn)
     r.db("shop").table_create("orders").run(conn)
     fill(conn)

@@ -73,7 +73,7 @@ def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start
     ITEMS.insert({"id": "mistake"}, conflict="replace").run(conn)
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
     conn = resume_under(cluster, successor)
-    assert SYSTEM.table("backups").count().run(conn) == 1
+    assert SYSTEM.table("backups").count().run(conn) == 2
     assert restored_keys(start, tmp_path) == ["mistake", "padding", "paused"]
     undo = done(conn, "undos", user="admin", since=since)
     assert (undo["deleted"], undo["writes_before"]["rows"]) == (1, 21)  # only the vault has those

@@ -272,7 +272,7 @@ def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_pat
     for at in range(0, 12_000, 400):
         rows = [{"id": n, "text": "x" * 400} for n in range(at, at + 400)]
         r.table("big").insert(rows, durability="soft").run(conn)
-    job(conn, "backups")
+    job(conn, "backups", full=True)
     request = {"id": "one", "to": "latest", "as": {"test.big": "test.copy"}}
 
     restores = r.db("rethinkdb").table("restores")

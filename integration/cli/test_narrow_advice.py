@@ -31,7 +31,7 @@ def test_giving_up_a_lost_hold_keeps_that_of_another_vault(server, conn, tmp_pat
     for name in ("lossy", "sound"):
         add_vault(conn, (tmp_path / name).as_uri(), name)
     run_cli("backup", "--full", "--hold", *address)
-    [held] = (tmp_path / "lossy/images").iterdir()
+    held = max((tmp_path / "lossy/images").iterdir(), key=lambda path: int(path.name.split("-")[1]))
     run_cli("backup", "--full", *address)
     shutil.rmtree(held)
     [advice] = set(re.findall("`rewinddb (hold [^`]*)`", run_cli("verify", *address, expect=1).stderr))

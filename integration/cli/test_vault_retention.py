@@ -22,9 +22,8 @@ def test_printed_commands_protect_the_data_and_bound_the_vault(start, tmp_path):
     server = start()
     conn, at = server.connect(), f"--connect=127.0.0.1:{server.port}"
     added = run_cli("vault", "add", "main", tmp_path / "vault", at)
-    assert added.stdout.endswith("vault main added\n") and "Nothing is restorable" in added.stderr
-    assert SYSTEM.table("backups").count().run(conn) == 0
-    assert "backup successful" in paste(added.stderr.splitlines()[-1]).stdout
+    assert added.stdout.endswith("vault main added\n")
+    assert list(SYSTEM.table("backups")["state"].run(conn)) == ["successful"]
     assert "retention: everything is kept" in run_cli("backups", at).stdout
     assert "vault update" in run_cli("vault", "add", "main", tmp_path / "other", at, expect=1).stderr
 
@@ -43,7 +42,8 @@ def test_printed_commands_protect_the_data_and_bound_the_vault(start, tmp_path):
     assert json.loads(run_cli("vault", "update", "main", "--keep-full=none", "--json", at).stdout)["retention"] is None
 
     run_cli("vault", "remove", "main", at)
-    assert "has earlier backups" in run_cli("vault", "add", "main", tmp_path / "vault", at).stderr
+    run_cli("vault", "add", "main", tmp_path / "vault", at)
+    assert vault(conn)["state"] == "ok"
 
 
 def test_update_of_a_declared_vault_points_to_the_settings(start, tmp_path):

@@ -10,8 +10,9 @@ from contextlib import contextmanager
 from rethinkdb import r
 
 from integration import ROOT
+from integration.kit.faults.patches import patched
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import ServerProcess
+from rewinddb.app.server_process import COMMAND, ServerProcess
 
 SYSTEM = r.db("rethinkdb")
 
@@ -33,11 +34,11 @@ def remount(volume, mount_point):
         mount_point.rename(tempfile.mkdtemp(prefix="hidden-", dir=mount_point.parent))
 
 
-def add_vault(conn, url, name="main", **fields):
-    """Adds a vault and waits until archiving works."""
+def add_vault(conn, url, name="main", state="ok", **fields):
+    """Adds a vault, and waits until it has its first backup, or another `state`."""
     result = SYSTEM.table("vaults").insert({"name": name, "url": url, **fields}).run(conn)
     assert result["inserted"] == 1, result
-    wait_until(lambda: vault(conn, name)["state"] == "ok")
+    wait_until(lambda: vault(conn, name)["state"] == state)
 
 
 def vault(conn, name="main"):
@@ -96,3 +97,8 @@ def stuck(vault_folder):
         yield
     finally:
         aside.rename(block)
+
+
+def without_automatic_backups(command=COMMAND):
+    """Returns the command of a server that leaves a vault without a base backup, for tests of that state."""
+    return patched(command, "no_automatic_backups")

@@ -117,10 +117,13 @@ class Guide:
         return target
 
     def follow_backup_guide(self):
-        """Adds the vault of docs/backup.md and takes a backup, for pages that tell the reader to do that first."""
-        if not r.db("rethinkdb").table("vaults").filter({"name": "main"}).count().run(self.names["conn"]):
+        """Leaves the vault of docs/backup.md with a current backup, for pages that tell the reader to do that first."""
+        conn, main = self.names["conn"], r.db("rethinkdb").table("vaults").filter({"name": "main"})
+        if main.count().run(conn):
+            self.sh("rewinddb backup")
+        else:
             self.sh("rewinddb vault add main file://$HOME/backups")
-        self.sh("rewinddb backup")
+            wait_until(lambda: main["state"].nth(0).run(conn) == "ok", "the first backup")
 
     def last_query_id(self):
         return r.db("rethinkdb").table("writes").get(["-1h", "latest"])["writes"][0]["query"].run(self.names["conn"])

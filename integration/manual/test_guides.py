@@ -36,7 +36,6 @@ def test_examples(page, tmp_path, monkeypatch, request):
     Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
 
 
-@pytest.mark.needs("jq")
 @pytest.mark.timeout(3600)  # four minutes of CPU time, beside other tests
 def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
     """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""

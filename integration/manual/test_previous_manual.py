@@ -16,7 +16,25 @@ from tests.manual.steps import merge, steps_file
 
 pytestmark = pytest.mark.release
 
-INTENDED_BREAKS: dict[str, dict[str, str]] = {}
+INTENDED_BREAKS: dict[str, dict[str, str]] = {
+    "docs/script-rules.md": {
+        'rename(3, "Cy")': 'rename(3, "Cy").run()',  # a returned write needs `.run()`
+        'apply(r.table("pets").get(key).delete())': 'print("would delete", key)',  # a dry run builds no write
+        '"`delete` in line 6 (2 times)" in': '"would delete 4" in',
+    },
+    "docs/standby.md": {  # only a test step has changed
+        "guide.machine(machine).server.wait_until_promoted()": (
+            "from integration.kit.standbys import wait_until_promoted; "
+            "wait_until_promoted(guide.machine(machine).server)"
+        ),
+    },
+    "docs/rethinkdb-options.md": {  # `serve` no longer initializes the directory of a RethinkDB configuration file
+        "$ rewinddb serve --config-file": (
+            "$ rewinddb create --config-file /etc/rethinkdb/instances.d/default.conf\n...\n"
+            "$ rewinddb serve --config-file"
+        ),
+    },
+}
 """By page, each text of its examples or test steps that no longer works, and what the upgrade notes replace it with."""
 
 

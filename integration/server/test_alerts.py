@@ -12,7 +12,6 @@ from rethinkdb.errors import ReqlAvailabilityError
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
-from integration.kit.vaults import add_vault
 from integration.kit.waiting import wait_until
 from tests.server.alerts.receivers import Web
 
@@ -53,11 +52,12 @@ def test_alerts_survive_failovers_and_restarts(cluster, web, tmp_path):
     web.answers = [503]
     assert "503" in alerts(follower, "test", "hook", code=1)
 
-    # A vault without a backup raises a warning that lasts.
+    # Paused expiry raises a warning that lasts.
     with cluster.leader().connect() as conn:
-        add_vault(conn, f"file://{tmp_path}/vault")
+        r.table_create("e").do(lambda _: r.table("e").index_create("at")).run(conn)
+        r.table("e").config().update({"expiry": {"index": "at", "paused": True}}).run(conn)
         delivered = r.db("rethinkdb").table("alert_targets").get("hook")["delivered"]
-        wait_until(lambda: statuses(web, "backup_too_old") and delivered.run(conn), "the warning")
+        wait_until(lambda: statuses(web, "expiry_paused") and delivered.run(conn), "the warning")
         r.table_create("t").run(conn)  # commits after the record of the delivery
     lost.kill()
     wait_until(lambda: statuses(web, "table_availability"), "the alert about the lost server")
@@ -73,7 +73,7 @@ def test_alerts_survive_failovers_and_restarts(cluster, web, tmp_path):
     for member in cluster.members:
         member.start()
     wait_until(lambda: statuses(web, "cluster_unavailable")[-1] == "resolved", "its end after the restart")
-    assert statuses(web, "backup_too_old") == ["firing"]
+    assert statuses(web, "expiry_paused") == ["firing"]
 
 
 def test_accidents_are_reported_once_by_the_next_leader(cluster, web):

@@ -90,7 +90,7 @@ def convert(directory: Path, destination: Path, say: Say, now_ms: int, part_byte
         check_convertible(source)
         _remove_unfinished_move(destination)
         with (
-            publish_directory(destination, STAGING_SUFFIX, is_private=True, last=_IDENTITY) as staging,
+            publish_directory(destination, STAGING_SUFFIX, last=_IDENTITY) as staging,
             closing(DataDirectory(staging)) as converted,
         ):
             stored_bytes = sum(copy.stored_bytes for table in source.tables for copy in table.copies)

@@ -31,19 +31,22 @@ from rewinddb.model.effect_types import (
     SystemEffect,
     named,
 )
+from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.scratch_databases import SCRATCH_UUID
 from rewinddb.model.users import HISTORY, SYSTEM_DB_UUID, USERS, Scope, User, current_grants
 from rewinddb.reql.context.permissions import ADMIN, Permissions
+from rewinddb.reql.context.read_periods import DROPPED_COLLECTION, readable_since
 
 MAX_EVICTABLE_RECORDS: Final = 1000  # records kept that have no denial or successor; evicting one grants nothing
 
 
-class SavedGrants(Document, frozen=True, kw_only=True):
+class SavedGrants(Document, frozen=True, kw_only=True, omit_defaults=True):
     """A user's permissions on a dropped object. `despite` lists those that overrode a denial in a wider scope."""
 
     scope: Scope
     despite: list[str]
+    read_since: int = 0
 
 
 class DroppedObject(Document, frozen=True, kw_only=True, omit_defaults=True):
@@ -60,7 +63,7 @@ class DroppedObject(Document, frozen=True, kw_only=True, omit_defaults=True):
     successor: str | None = msgspec.field(name="heir", default=None)
 
 
-DROPPED_GRANTS: Final = Collection("dropped_rights", DroppedObject)
+DROPPED_GRANTS: Final = Collection(DROPPED_COLLECTION, DroppedObject)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,24 +79,26 @@ class HistoricalTable:
 class HistoricalPermissions(Permissions):
     """A user's permissions on historical data, whose names are in the catalog `then`.
 
-    Unless that data is a view of the recent present, reading it also requires HISTORY.
+    Unless that data is a view of the recent present, it has a `log_index`, and reading it also requires HISTORY.
     """
 
-    __slots__ = ("_is_view", "_then")
+    __slots__ = ("_log_index", "_then")
 
-    def __init__(self, world: Any, user: str, then: Catalog, is_view: bool = False) -> None:
+    def __init__(self, world: Any, user: str, then: Catalog, log_index: int | None) -> None:
         super().__init__(world, user)
         self._then = then
-        self._is_view = is_view
+        self._log_index = log_index
 
     def require(self, permission: str, database: str | None = None, table: str | None = None) -> None:
         if database is None or database == SYSTEM_DB_UUID:
             super().require(permission, database, table)
             return
         source = self._historical_table(database, table)
-        for needed in (permission,) if self._is_view else (permission, HISTORY):
+        for needed in (permission,) if self._log_index is None else (permission, HISTORY):
             if not has_historical_permission(self._world.data.catalog, self.user, needed, source):
                 raise self.refusal(needed)
+        if self._log_index is not None:
+            require_readable_at(self._world.data.catalog, self.user, source, self._log_index)
 
     def _historical_table(self, database: str, table: str | None) -> HistoricalTable:
         named = self._then.tables_by_uuid.get(table or "")
@@ -130,6 +135,37 @@ def has_historical_permission(
     if setting is False or (setting and (named_database is not None or include_dropped)):
         return setting
     return grants.has(permission)
+
+
+def first_readable_index(now: Catalog, user: str, source: HistoricalTable) -> int:
+    """Returns the first log entry whose state of `source` a user may see, given the permission to read its past."""
+    document = USERS.get(now, user)
+    if document is None or user == ADMIN:
+        return 0
+    last = source.table and latest_successor(now, source.table)
+    successor = _existing_table(now, last or "")
+    database = source.database if successor is None else successor.database
+    if document.permissions.grants_history(database, last):
+        return 0
+    periods = document.read_since
+    for uuid in filter(None, (source.table, last, database)):
+        if since := periods.get(uuid) or _saved_grants(now, user, uuid).read_since:
+            return since
+    return periods.get("", 0)
+
+
+def describe_unreadable_past(user: str, name: str) -> str:
+    return (
+        f"User `{user}` does not have the required `{HISTORY}` permission for the time before it could read {name}. "
+        "`admin` can grant it."
+    )
+
+
+def require_readable_at(now: Catalog, user: str, source: HistoricalTable, log_index: int) -> None:
+    """Raises ReqlPermissionError if a state is from before the user could read `source`."""
+    if log_index < first_readable_index(now, user, source):
+        name = ".".join(filter(None, (source.database_name, source.table_name)))
+        raise ReqlPermissionError(describe_unreadable_past(user, f"`{name}`"))
 
 
 def is_denied(now: Catalog, user: str, permission: str, source: HistoricalTable) -> bool:
@@ -312,6 +348,7 @@ class _PermissionEffects:
         """Moves a user's grants on dropped tables and databases into `dropped_rights`."""
         grants = self._user(name).permissions
         catalog = self._catalog
+        periods = stored.read_since if (stored := USERS.get(catalog, name)) else {}
         dropped: list[tuple[str, Scope, str | None]] = []
         for uuid, scope in grants.tables.items():
             if not _is_system_table(uuid) and self._is_dropped(uuid, catalog.tables_by_uuid, self._created_tables):
@@ -329,7 +366,8 @@ class _PermissionEffects:
             if record.users is not None:
                 wider = {**grants.global_scope, **grants.databases.get(database or "", {})}
                 despite = [permission for permission in scope if wider.get(permission) is False]
-                saved = SavedGrants(scope=scope, despite=despite)
+                since = readable_since(periods, database or uuid, uuid)
+                saved = SavedGrants(scope=scope, despite=despite, read_since=since)
                 self._records[uuid] = replace(record, users={**record.users, name: saved})
         self._users[name] = replace(self._user(name), permissions=remaining)
 

@@ -18,6 +18,7 @@ from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
+from rewinddb.model.succession import replaced_cluster
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
@@ -573,9 +574,12 @@ class ReqlEvaluator:
             env.data = self._world.data_at(env, as_string(env, options["view"]))
         if "at" in options:
             env.data = self._world.past_data(env, options["at"])
+            if env.read_mode == "single" and self._world.data.catalog.derived(replaced_cluster):
+                env.read_mode = "outdated"  # its own past is right, and a rescue of its last writes reads it
         env.resolved.clear()  # the options were evaluated in the present
         if env.permissions is not None and env.data is not self._world.data and not env.is_atomic:
-            env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog, "at" not in options)
+            log_index = env.data.applied_index if "at" in options else None
+            env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog, log_index)
 
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""

@@ -23,7 +23,7 @@ from rewinddb.reql.context.traffic import TableCounters
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Parameter
 from rewinddb.reql.syntax.query_text import ShapeTexts
-from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
+from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name, require_current_rows
 
 PointGet = Callable[[World, str, list[Any]], bytes | DeferredRead | None]
 """(world, user, the query's literals) -> the row's JSON or `null`; None to fall back to the general path.
@@ -112,6 +112,7 @@ def _source(find: Callable[[Any], Any], world: World, user: str) -> StoredTable 
     try:
         table = find(env)
         require_table(env, "read", table)
+        require_current_rows(env)
     except ReqlError:
         return None
     source = table.source

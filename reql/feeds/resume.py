@@ -17,6 +17,7 @@ from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.provenance import record_of
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.historical_permissions import HistoricalTable, require_readable_at
 from rewinddb.reql.feeds.hub import hub_of
 from rewinddb.reql.feeds.old_rows import UNKNOWN, OldRows
 from rewinddb.reql.feeds.positions import ALL, INITIALIZING, Part, Position, Progress, refusal
@@ -56,6 +57,9 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
     if part is None:
         raise _replaced(table)
     progress = part.progress
+    if progress != INITIALIZING:
+        database = env.data.catalog.database_name(table)
+        require_past(env, HistoricalTable(table.database, database, table.uuid, table.name), progress.log_index)
     # An undropped table may have its old ID. The feed would miss the changes of any table that had the name meanwhile.
     if progress != INITIALIZING and any(
         progress.log_index <= one.after for one in record_of(env.data.catalog, table).revivals
@@ -72,6 +76,15 @@ def require_history(env: Env, database: str, table: str | None) -> None:
     try:
         if env.permissions is not None:
             env.permissions.require(HISTORY, database, table)
+    except ReqlPermissionError as error:
+        raise refusal(error.message.rstrip("."), ReqlPermissionError) from None
+
+
+def require_past(env: Env, table: HistoricalTable, log_index: int) -> None:
+    """Refuses a position from before the user could read a table."""
+    try:
+        if env.permissions is not None:
+            require_readable_at(env.data.catalog, env.user, table, log_index)
     except ReqlPermissionError as error:
         raise refusal(error.message.rstrip("."), ReqlPermissionError) from None
 

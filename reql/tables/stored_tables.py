@@ -16,7 +16,7 @@ from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicEr
 from rewinddb.model.key_splits import Range, split_points, split_range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
-from rewinddb.model.succession import succession_of
+from rewinddb.model.succession import replaced_cluster, succession_of
 from rewinddb.reql.context.disk import ScanChunk
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB
@@ -71,8 +71,8 @@ class StoredTable:
         table_id = self.table.table_id
         if env.state is None or not env.read_prepared:
             env.prepare_get(table_id, encoded)
-        if env.read_mode == "majority":
-            _check_linearizable(env)
+        if env.read_mode == "majority" or env.world.data.catalog.derived(replaced_cluster):
+            require_current_rows(env)
         if env.world.disk.is_slow:
             prefetch_rows(env, self.table, [encoded])
         self.traffic.read += 1
@@ -121,8 +121,8 @@ class StoredTable:
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         env.prepare_rows()
-        if env.read_mode == "majority":
-            _check_linearizable(env)
+        if env.read_mode == "majority" or env.world.data.catalog.derived(replaced_cluster):
+            require_current_rows(env)
 
     def index(self, env: Env, name: str) -> Index:
         """The secondary index of that name, when it can be read."""
@@ -657,7 +657,13 @@ def has_constant_name(node: Node) -> bool:
     )
 
 
-def _check_linearizable(env: Env) -> None:
-    """The successor of a demoted or replaced cluster may have changed any row."""
-    if reason := succession_of(env.world.data.catalog, env.world.cluster_id).refusal():
+def require_current_rows(env: Env) -> None:
+    """A successor may have changed any row. A cluster that is only demoted does not know whether it has one."""
+    succession = succession_of(env.world.data.catalog, env.world.cluster_id)
+    if succession.replaced_by is not None and env.read_mode != "outdated":
+        raise ReqlOpFailedError(
+            f'{succession.refusal()}  Its rows may be stale, so reading them needs the read mode "outdated" '
+            "(--read-outdated)."
+        )
+    if env.read_mode == "majority" and (reason := succession.refusal()):
         raise ReqlOpFailedError(f'{reason}  Its rows may be stale, so it refuses the read mode "majority".')

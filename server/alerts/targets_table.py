@@ -121,7 +121,7 @@ def parse_target(key: Any, row: Row) -> AlertTarget:
         starttls=fields.flag("starttls", default=True),
         proxy=fields.text("proxy", ""),
         critical_only=fields.flag("critical_only", default=False),
-        destructive_queries=fields.flag("destructive_queries", default=False),
+        destructive_queries=fields.flag("destructive_queries", default=True),
         enabled=fields.flag("enabled", default=True),
     )
     fields.end()

@@ -30,6 +30,7 @@ from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
 from rewinddb.reql.context.data import CatalogChange, Data, RetainedLog
 from rewinddb.reql.context.historical_permissions import with_permission_effects
+from rewinddb.reql.context.read_periods import with_read_periods
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.admission import WriteAdmission
 from rewinddb.server.data.attempt import DEFAULT_LIMITS, AtomicLimits
@@ -456,12 +457,18 @@ class Replica:
         self._close_batch()
 
     def change_catalog(
-        self, change: CatalogChange, query: WritingQuery | None = None, last_check: Callable[[], None] | None = None
+        self,
+        change: CatalogChange,
+        query: WritingQuery | None = None,
+        last_check: Callable[[], None] | None = None,
+        *,
+        is_inherited: bool = False,
     ) -> Any:
         """Runs `change` under the catalog lock and commits its effects. Returns its result once they are applied.
 
         `change` may yield. It is refused if another leader could have changed the catalog meanwhile.
         `last_check` may refuse it by raising. No write can come between that call and the entry.
+        A change that a branch inherits is written even if the branch is read-only.
         """
         lifted: list[str] = []
         created_ms = self._now_ms() if isinstance(query, ClientQuery) else None
@@ -486,8 +493,9 @@ class Replica:
             effects = self.keep_dropped_tables(effects, maybe_yield)
             if last_check is not None:
                 last_check()
+            effects = with_read_periods(self.catalog, effects, self.next_index)
             drop = self.destructive.count_drops(query, effects)
-            position = self._propose(effects, query, are_rows=False)
+            position = self._propose(effects, query, are_rows=False, ignores_refusals=is_inherited)
             if drop is not None:
                 self.destructive.record_drop(drop)
             return position, result

@@ -16,11 +16,17 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 from cryptography.x509 import load_pem_x509_certificates
 from OpenSSL import SSL
-from twisted.internet.ssl import Certificate, CertificateOptions, TLSVersion, trustRootFromCertificates
+from twisted.internet.ssl import (
+    AcceptableCiphers,
+    Certificate,
+    CertificateOptions,
+    TLSVersion,
+    trustRootFromCertificates,
+)
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.issue import Issue
-from rewinddb.model.tls_signs import tls_reasons
+from rewinddb.model.tls_signs import TLS_CIPHERS, tls_reasons
 
 log = logging.getLogger("rewinddb.server")
 
@@ -64,6 +70,7 @@ class FileCertificate(CertificateOptions):
                 extraCertChain=chain[1:],
                 trustRoot=trust,
                 raiseMinimumTo=TLSVersion.TLSv1_2,
+                acceptableCiphers=AcceptableCiphers.fromOpenSSLCipherString(TLS_CIPHERS),  # type: ignore[no-untyped-call]
             )
             self.expires_s = min(link.not_valid_after_utc.timestamp() for link in chain)
             self._has_expired = chain[0].not_valid_after_utc.timestamp() < time.time()

@@ -50,6 +50,7 @@ class SystemTables:
         self._tables: dict[str, SystemTable] = {}
         self._names: dict[str, str] = {}  # by UUID
         self._make_credential = make_credential
+        self.guarded_address = ""  # one that other machines can reach, so that `admin` must keep a password
         self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
         self.cluster: ClusterTables | None = None  # a server sets both once it has its cluster
         self.audit: Audit = lambda env, done: env.data.admin.note(env.query, done)
@@ -64,7 +65,7 @@ class SystemTables:
             server_status_table(registry),
             TableConfigTable(registry).definition(),
             table_status_table(registry),
-            users_table(self._credential_of),
+            users_table(self._credential_of, lambda: self.guarded_address),
         )
 
     def _credential_of(self, env: Env, password: str, iterations: int | None) -> Credential:
@@ -132,7 +133,7 @@ class SystemTables:
 
     def table_status_row(self, env: Env, table: Table) -> Row:
         """The row of `table_status` for a stored table, identified by names."""
-        return table_status_row(self._registry, env.data.catalog, table)
+        return table_status_row(self._registry, env, table)
 
     def servers(self, catalog: Catalog) -> list[TaggedServer]:
         """The servers available for replicas."""

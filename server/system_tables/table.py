@@ -54,6 +54,7 @@ class RowChange:
         effects: The table's `write` appends its catalog effects here.
         after: Optionally set by `write`. Called once the effects are applied, and may wait. Returns the row to show; an
             exception becomes the write's error.
+        warnings: For the result of the write.
         prepared: The values of `prepare`, by key.
     """
 
@@ -66,6 +67,7 @@ class RowChange:
     catalog: Catalog
     allocate_id: Callable[[], int]
     effects: list[Effect] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
     after: Callable[[], Row | None] | None = None
     prepared: Mapping[Hashable, Any] = field(default_factory=dict)
 

@@ -27,13 +27,17 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import NOTHING, Expected, change_effects, lost_constraints
 from rewinddb.model.features import ROW_EXPIRY, SCHEMAS, UNIQUE_INDEXES
+from rewinddb.model.formatting import plural
+from rewinddb.model.keys import NUMBER_KEY, STRING_KEY, after_prefix
 from rewinddb.model.row_schema import compile_schema
 from rewinddb.model.table_definition import TableDefinition
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.terms.indexes import finish_unique
 from rewinddb.server.system_tables import fields
 from rewinddb.server.system_tables.table import RowChange
 
 LOST: Final = "lost_constraints"
+MAX_COUNTED_ROWS: Final = 1000
 
 
 def definition_fields(catalog: Catalog, table: Table) -> Row:
@@ -93,6 +97,31 @@ def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:
     return Expiry(index.index_id, paused)
 
 
+def count_timeless_rows(env: Env, expiry: Expiry) -> int | None:
+    """Counts up to MAX_COUNTED_ROWS rows with a number or a string in an index. Returns None while it is built."""
+    if not env.data.index_ready(expiry.index_id):
+        return None
+    keys: set[bytes] = set()
+    for prefix in (NUMBER_KEY, STRING_KEY):
+        keys.update(env.data.scan_index_chunk(expiry.index_id, prefix, after_prefix(prefix), MAX_COUNTED_ROWS)[1])
+    return min(len(keys), MAX_COUNTED_ROWS)
+
+
+def _expiry_warnings(env: Env, table: Table, expiry: Expiry) -> list[str]:
+    name, count = indexes_by_id(table)[expiry.index_id].name, count_timeless_rows(env, expiry)
+    if count == 0 or (count is None and not env.data.count(table.table_id)):
+        return []
+    found = (
+        "is not built yet, and may have"
+        if count is None
+        else f"has {'at least ' * (count == MAX_COUNTED_ROWS)}{plural(count, 'row')} with"
+    )
+    return [
+        f"Index `{name}` {found} a number or a string in place of a time. Such rows never expire; `status()` counts "
+        "them. Index a function with r.epoch_time or r.iso8601."
+    ]
+
+
 def _index(name: str, table: Table | None) -> Index:
     index = None if table is None else table.indexes.get(name)
     if index is None:
@@ -115,6 +144,8 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
         if env.permissions is not None:
             env.permissions.require("write", table.database, table.uuid)
         env.data.require_feature(ROW_EXPIRY)
+    if requested.expiry is not None and requested.expiry != current.expiry:
+        change.warnings += _expiry_warnings(env, table, requested.expiry)
     schema = (change.new or {}).get(SCHEMA)
     change.effects += requested.effects(table) + _schema_effects(change, table, schema)
     change.effects += _expectation_effects(change, table, requested, schema is not None)

@@ -9,11 +9,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.constraints import constraints_of
 from rewinddb.model.documents import Row
 from rewinddb.model.pacing import paced
 from rewinddb.reql.context.env import Env
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerRegistry, database_identifier
 from rewinddb.server.system_tables.table import SystemTable
+from rewinddb.server.system_tables.table_constraints import count_timeless_rows
 
 
 def has_leader(servers: list[ClusterServer]) -> bool:
@@ -21,13 +23,16 @@ def has_leader(servers: list[ClusterServer]) -> bool:
     return any(server.is_leader for server in servers)
 
 
-def table_status_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:
+def table_status_row(registry: ServerRegistry, env: Env, table: Table, identifier_format: str = "name") -> Row:
     """A row of `table_status`, which is also the result of `status`."""
-    return _status_row(registry.servers(catalog), catalog, table, identifier_format)
+    catalog = env.data.catalog
+    return _status_row(env, registry.servers(catalog), catalog, table, identifier_format)
 
 
-def _status_row(servers: list[ClusterServer], catalog: Catalog, table: Table, identifier_format: str) -> Row:
+def _status_row(env: Env, servers: list[ClusterServer], catalog: Catalog, table: Table, identifier_format: str) -> Row:
+    expiry = constraints_of(table).expiry if table.table_id in env.data.catalog.tables else None
     return {
+        **({} if expiry is None else {"never_expiring_rows": count_timeless_rows(env, expiry)}),
         "db": database_identifier(catalog, table, identifier_format),
         "id": table.uuid,
         "name": table.name,
@@ -61,12 +66,12 @@ def table_status_table(registry: ServerRegistry) -> SystemTable:
         catalog = env.data.catalog.snapshot()
         servers = registry.servers(catalog)
         return (
-            _status_row(servers, catalog, table, identifier_format)
+            _status_row(env, servers, catalog, table, identifier_format)
             for table in paced(catalog.tables.values(), env.maybe_yield)
         )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
         table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
-        return None if table is None else table_status_row(registry, env.data.catalog, table, identifier_format)
+        return None if table is None else table_status_row(registry, env, table, identifier_format)
 
     return SystemTable("table_status", rows, row, is_listed=True)

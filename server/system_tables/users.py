@@ -52,7 +52,7 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
     return credential
 
 
-def users_table(make: MakeCredential) -> SystemTable:
+def users_table(make: MakeCredential, guarded_address: Callable[[], str] = str) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return (
             user_row(name, document) for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield)
@@ -63,7 +63,13 @@ def users_table(make: MakeCredential) -> SystemTable:
         return None if document is None else user_row(key, document)
 
     def write(change: RowChange) -> Row | None:
-        return _write_user(change, make)
+        written = _write_user(change, make)
+        if change.key == ADMIN and written is not None and written["password"] is False and guarded_address():
+            raise ReqlOpFailedError(
+                f"The user `{ADMIN}` needs a password, because other machines can connect to {guarded_address()}.  "
+                "To allow none, set `admin.require_password` to false."
+            )
+        return written
 
     return SystemTable("users", rows, row, write, is_listed=True, changes_catalog=True)
 

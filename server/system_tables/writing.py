@@ -149,7 +149,7 @@ class _RowWrite:
         )
         self.result = source.write(change)
         self.new = change.new  # in its stored form
-        return change.effects, lifted_warnings(catalog, change.effects)
+        return change.effects, [*change.warnings, *lifted_warnings(catalog, change.effects)]
 
 
 class WritableSystemTableSource(SystemTableSource):

@@ -2,13 +2,15 @@
 
 import pytest
 
+from rewinddb.backup.service.table_successors import access_catalog
+from rewinddb.branches.accounts import Inheritance, ServerAccounts, branch_password
 from rewinddb.branches.initialization import detach_effects, has_passwords, initialize_branch
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind, decode_stored
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.users import USERS, UserGrants
-from rewinddb.proxy.auth import make_credential
+from rewinddb.proxy.auth import Credential, make_credential
 from rewinddb.server.cluster.members import MEMBERS
 from rewinddb.server.cluster.new_log import DISABLED_COLLECTIONS, DROPPED_COLLECTIONS
 from rewinddb.server.host.data_directory import DataDirectory
@@ -19,6 +21,11 @@ from tests.user_documents import new_user, user_effect
 
 ANN = new_user("old", permissions=UserGrants(global_scope={"read": True}))
 BOB = new_user()
+START = Inheritance(log_index=3, is_past=False)
+
+
+def accounts(machine, credential):
+    return ServerAccounts(access_catalog(machine.catalog, USERS.all(machine.catalog)), credential)
 
 
 @pytest.fixture
@@ -51,23 +58,26 @@ def effects_applied(machine, effects):
 
 def test_only_data_users_and_permissions_remain(rows):
     new = make_credential("new").to_document()
-    catalog = effects_applied(rows, detach_effects(rows.catalog, "another cluster", new))
+    catalog = effects_applied(
+        rows, detach_effects(rows.catalog, "another cluster", today := accounts(rows, new), START)
+    )
     for collection in (*DROPPED_COLLECTIONS, *DISABLED_COLLECTIONS, MEMBERS):
         assert catalog.documents(collection) == {}, collection
     assert list(catalog.databases) == ["test"]
     ann, bob, admin = (USERS.get(catalog, name) for name in ("ann", "bob", "admin"))
-    assert (ann.stored_key, ann.permissions) == (new.stored_key, ANN.permissions)
+    assert Credential.from_document(ann).matches(branch_password(new, "ann")) and ann.permissions == ANN.permissions
     assert bob == BOB
     assert admin.stored_key == new.stored_key and admin.has_password
     assert has_passwords(catalog) and not has_passwords(Catalog())
-    assert [effect for effect in detach_effects(catalog, "another cluster", None) if effect[1] != "users"] == []
+    again = detach_effects(catalog, "another cluster", today, None)
+    assert [effect for effect in again if effect[1] != "users"] == []
 
 
 def test_log_starts_after_rows(rows, tmp_path):
     at = rows.applied_index
     (tmp_path / "branch" / "data").mkdir()
     rows.checkpoint(tmp_path / "branch" / "data" / "rows")
-    initialize_branch(tmp_path / "branch" / "data", 7, None, 1234)
+    initialize_branch(tmp_path / "branch" / "data", 7, accounts(rows, None), START, 1234)
     folder = DataDirectory(tmp_path / "branch" / "data")
     store = LogStore(folder.log, at)
     state, members = store.initial_state()

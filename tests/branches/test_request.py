@@ -51,8 +51,8 @@ def test_expiry():
         ({"colour": "red"}, "no field `colour`"),
         ({"expires": 5}, "`expires`"),
         ({"expires": make_time(NOW_MS / 1000)}, "`expires`"),
-        ({"allow": ["everything"]}, "any of: http, write_hooks"),
-        ({"allow": "http"}, "any of: http, write_hooks"),
+        ({"allow": ["everything"]}, "any of: http"),
+        ({"allow": "http"}, "any of: http"),
         ({"at": "yesterday"}, "is not a recovery target"),
         ({"at": "-10m", "from": "b"}, "`from`"),
         ({"prepare": "mask.py"}, "`prepare`"),
@@ -71,7 +71,7 @@ def test_branch_settings_disable_outside_access():
     assert (branch.driver.address, branch.driver.port, branch.driver.upstream.servers) == ("0.0.0.0", 28100, "")
     on = (branch.cluster.enabled, branch.http.enabled, branch.backup.enabled, branch.reql.http_enabled)
     assert on == (False, False, False, False)
-    assert not branch.writes.hooks and branch.branches.limit == 0 and branch.sources == ()
+    assert branch.writes.hooks and branch.branches.limit == 0 and branch.sources == ()
 
 
 def test_feature_needs_both_allow_and_server_setting():

@@ -49,6 +49,7 @@ class World:
             in_thread=deferToThread,
             entry_point=BranchEntryPoint("sys"),
             erasures=tuple,
+            catalog=lambda: self.machine.catalog,
         )
         self.branches = BranchService(
             self.settings,

@@ -21,9 +21,10 @@ def member(member_id, **fields):
 
 def test_status_warns_unless_a_vault_is_known_to_be_off_the_disk():
     near, unknown, far = (
-        {"name": "a", "storage": one, "storage_warning": None} for one in ("data_disk", None, "remote")
+        {"name": "a", "state": "ok", "storage": one, "storage_warning": None} for one in ("data_disk", None, "remote")
     )
     assert [len(list(vault_warnings(vaults))) for vaults in ([], [near], [unknown], [near, far])] == [1, 1, 1, 0]
+    assert "No vault protects" in next(vault_warnings([{**far, "state": "awaiting backup"}]))
 
 
 def test_healthy_cluster_has_no_problems():

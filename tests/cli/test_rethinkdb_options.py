@@ -122,10 +122,30 @@ def test_serve_accepts_rethinkdb_options(tmp_path):
     for option in OPTIONS.values():
         if option.metavar in ("N", "MB", "SECONDS"):
             flags += [option.name, "8"]
-        elif option.metavar in ("", "TAG", "LIST", "CURVE", "VERSION", "URL", "NAME"):
+        elif option.metavar in ("", "TAG", "CURVE", "URL", "NAME"):
             flags += [option.name, *(["x"] if option.metavar else [])]
+    flags += ["--tls-min-protocol", "TLSv1.2", "--tls-ciphers", "EECDH+AESGCM:EDH+AESGCM"]
     result = CliRunner().invoke(main, ["serve", *flags, "--check-config"])
     assert (result.exit_code, result.output) == (0, "Settings: valid.\n")
+
+
+@pytest.mark.parametrize("given", [{"--tls-min-protocol": ["TLSv1.3"]}, {"--tls-ciphers": ["ECDHE+AES256"]}])
+def test_stricter_tls_than_the_server_has_is_refused(given):
+    with pytest.raises(BadSetting, match="--tls-"):
+        translate_options(given)
+
+
+@pytest.mark.parametrize(
+    ("line", "is_required"),
+    [
+        ("serve", True),
+        ("serve --no-require-password", False),
+        ("rethinkdb", False),
+        ("rethinkdb --require-password", True),
+    ],
+)
+def test_password_is_required_except_on_the_command_line_of_rethinkdb(settings_of, line, is_required):
+    assert settings_of(*line.split())[1].admin.require_password is is_required
 
 
 @pytest.mark.parametrize(
@@ -294,7 +314,7 @@ def test_required_password_considers_every_address(settings_of):
         check_password(settings, has_password=False)
 
 
-@pytest.mark.parametrize(("line", "warns"), [("rethinkdb serve", True), ("rethinkdb", False), ("serve", False)])
-def test_form_that_never_created_a_directory_warns(settings_of, line, warns):
+@pytest.mark.parametrize(("line", "refuses"), [("rethinkdb serve", True), ("rethinkdb", False), ("serve", False)])
+def test_form_that_never_created_a_directory_refuses_an_empty_one(settings_of, line, refuses):
     result, _ = settings_of(*line.split(), *FREE_PORTS, "--check-config")
-    assert (result.exit_code, "--expect-data" in result.output) == (0, warns)
+    assert (result.exit_code != 0, "rewinddb create" in result.output) == (refuses, refuses)

@@ -32,7 +32,7 @@ class RecordingSession(DriverSession):
         if self.refuse and self.refuse in text:
             raise ToolFailed("refused")
         if what == "list users":
-            return [{"id": name} for name in self.present]
+            return [{"id": name, "password": False} for name in self.present]
         if what == "list dbs":
             return ["store"]
         if what == "list tables":
@@ -41,9 +41,7 @@ class RecordingSession(DriverSession):
         return {"errors": 0}
 
 
-def restored(
-    session: RecordingSession, users: list[dict[str, Any]], force: bool = False
-) -> tuple[int, list[str], list[str]]:
+def restored(session: RecordingSession, users: list[dict[str, Any]]) -> tuple[int, list[str], list[str]]:
     output: list[str] = []
     warned: list[str] = []
     permissions = [
@@ -55,13 +53,19 @@ def restored(
     ]
     manifest = DumpManifest({}, users, permissions)
     renames = Renames.parse(["shop=store", "shop.orders=store.sales"])
-    count = restore_accounts(session, manifest, renames, force, output.append, warned.append)
-    return count, output, warned
+    count = restore_accounts(session, manifest, renames, output.append, warned.append)
+    return count, [line for line in output if "accounts were loaded" not in line], warned
+
+
+def server_without_users():
+    server = populated_server()
+    server.run(SYSTEM.table("users").get("ann").delete())
+    return server
 
 
 def test_users_are_restored_with_credentials_and_permissions() -> None:
     session = RecordingSession(["admin"])
-    users = [{"id": "admin", "password": True}, {"id": "ann", "password": True, "credentials": CREDENTIALS}]
+    users = [{"id": "admin", "password": False}, {"id": "ann", "password": True, "credentials": CREDENTIALS}]
     assert restored(session, users) == (1, [], [])
     insert, credentials, *grants = session.queries
     assert '"ann"' in insert and json.loads(insert)[1][1]["password"] not in (False, "", None)
@@ -81,12 +85,9 @@ def test_grants_on_dropped_objects_are_skipped() -> None:
         {"user": "ann", "database": "store", "table": "sales", "permissions": {"read": True}},
     ]
     manifest = DumpManifest({}, [{"id": "ann", "password": False}], rows)
-    assert (
-        restore_accounts(session, manifest, Renames.parse([]), force=False, notify=output.append, warn=warned.append)
-        == 1
-    )
+    assert restore_accounts(session, manifest, Renames.parse([]), notify=output.append, warn=warned.append) == 1
     assert warned == []
-    assert ["__deleted_database__" in output[0], "store.gone" in output[1], len(output)] == [True, True, 2]
+    assert ["__deleted_database__" in output[0], "store.gone" in output[1], len(output)] == [True, True, 3]
     assert [json.loads(recorded)[0] for recorded in session.queries[1:]] == [188]
 
 
@@ -120,14 +121,15 @@ def test_missing_credentials_give_random_password_and_warning() -> None:
         assert len(json.loads(session.queries[0])[1][1]["password"]) > 30
 
 
-def test_existing_users_are_kept_without_force() -> None:
-    session = RecordingSession(["ann"])
+def test_server_with_a_user_gets_no_accounts() -> None:
+    session = RecordingSession(["admin", "bob"])
     count, output, warned = restored(session, [{"id": "ann", "password": False}])
     assert (count, warned, session.queries) == (0, [], [])
-    assert "--force" in output[0]
-    assert restored(RecordingSession(["ann"]), [{"id": "ann", "password": False}], force=True)[0] == 1
-    both = [{"id": "ann", "password": False}, {"id": "bob", "password": False}]
-    assert restored(RecordingSession(["ann"]), both)[0] == 1
+    assert "were not loaded" in output[0]
+
+
+def test_password_of_admin_that_the_archive_lacks_is_reported() -> None:
+    assert "`admin` has none" in restored(RecordingSession(["admin"]), [{"id": "admin", "password": True}])[2][0]
 
 
 def test_rejected_user_does_not_block_others() -> None:
@@ -146,10 +148,10 @@ def test_server_rejection_is_a_warning() -> None:
     assert restored(RecordingSession([]), []) == (0, [], [])
 
 
-def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
-    server = populated_server()
+def test_grants_keep_their_scope() -> None:
+    server = server_without_users()
     output: list[str] = []
-    users = [{"id": name, "password": False} for name in ("admin", "ann", "bob")]
+    users = [{"id": name, "password": False} for name in ("admin", "bob")]
     scopes: list[dict[str, str]] = [
         {},
         {"database": "old"},
@@ -164,10 +166,7 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
     renames = Renames.parse(["old=shop", "old.moved=logs.lines"])
     session = DriverSession(server.target)
     assert (
-        restore_accounts(
-            session, DumpManifest({}, users, rows), renames, force=False, notify=output.append, warn=output.append
-        )
-        == 1
+        restore_accounts(session, DumpManifest({}, users, rows), renames, notify=output.append, warn=output.append) == 1
     )
     granted = SYSTEM.table("permissions").filter(r.row["permissions"]["write"] & (r.row["user"] != "admin"))
     assert sorted((row["user"], row.get("database", ""), row.get("table", "")) for row in server.run(granted)) == [
@@ -179,24 +178,21 @@ def test_grants_keep_their_scope_and_apply_only_to_restored_users() -> None:
         ("bob", "shop", "orders"),
     ]
     assert output == [
-        "NOTE: the user `ann` exists and was not changed; --force replaces users.",
-        "NOTE: `ann` was denied permissions on old.orders, and that denial was not restored.",
         "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
+        "NOTE: the archive's accounts were loaded: 1 user.",
     ]
 
 
 @pytest.mark.parametrize(
     ("credentials", "why"), [({"salt": 5}, "The server rejected"), ("text", "The archive does not hold")]
 )
-def test_invalid_credentials_keep_an_existing_password_and_give_a_new_user_a_random_one(credentials, why) -> None:
-    server, warned = populated_server(), []
+def test_invalid_credentials_give_a_user_a_random_one(credentials, why) -> None:
+    server, warned = server_without_users(), []
     manifest = DumpManifest({}, [{"id": name, "password": True, "credentials": credentials} for name in ("ann", "bob")])
-    before = server.run(SYSTEM.table("user_credentials").get("ann"))
     session = DriverSession(server.target)
-    assert restore_accounts(session, manifest, Renames.parse([]), force=True, notify=print, warn=warned.append) == 2
+    assert restore_accounts(session, manifest, Renames.parse([]), notify=print, warn=warned.append) == 2
     assert warned == [
-        f"{why} the password of `ann`; it keeps the one that it has on this server.",
+        f"{why} the password of `ann`; it has a random one now.",
         f"{why} the password of `bob`; it has a random one now.",
     ]
     assert server.accounts()[0] == [{"id": "ann", "password": True}, {"id": "bob", "password": True}]
-    assert server.run(SYSTEM.table("user_credentials").get("ann")) == before

@@ -41,7 +41,7 @@ def test_directory_and_summary(tmp_path, has_views):
     names = ["logs/lines", "shop/empty", "shop/orders"]
     assert list(files) == [f"{name}.{kind}" for name in names for kind in ("info", "json")]
     assert [json.loads(files[f"{name}.json"]) for name in names] == [[{"id": "a"}, {"id": "b"}], [], ROWS]
-    assert list(directory.parent.iterdir()) == [directory] and directory.stat().st_mode & 0o777 == 0o755
+    assert list(directory.parent.iterdir()) == [directory] and directory.stat().st_mode & 0o777 == 0o700
     assert server.views.rows() == []
 
 

@@ -49,6 +49,7 @@ def test_format_follows_file_name_and_options(load, name, content, flags):
     text = "" if name.endswith(".gz") else content if isinstance(content, str) else content.decode("cp1252")
     delimiter = next((mark for mark in ";\t|" if mark in text), ",")
     note = f"NOTE: {name} is read with the delimiter {delimiter!r} and 2 columns: 'id', 'a'.\n"
+    note += f"NOTE: {name} has a declaration in line 1; skipped.\n" * text.startswith("sep=")
     assert load(server, name, content, *flags) == (note if "sv" in name else "")
     assert server.run(r.table("t").order_by("id")) == ROWS
 
@@ -80,8 +81,7 @@ def test_bad_first_rows_are_rejected_before_creating_tables(load, name, content,
         ('{"n": 1}\n', ["--pkey", "key"], []),
         ('{"id": 1, "a": {"$oid": "5f", "b": 1}, "b": {"c": 1}, "c": ["$oid"]}\n', [], []),
         ("[]", ["--fields", "a"], []),
-        ('{"id": 1, "a": {"$date": 1}, "b": {"$oid": "5f"}}\n', [], ["MongoDB's $date in 'a'"]),
-        ('{"id": 1, "a": 9007199254740993}\n{"id": 2, "a": 9007199254740995}', [], ["9007199254740993 in 'a'"]),
+        ('{"id": 1, "a": {"$date": 1}, "b": {"$date": 2}}\n', [], ["MongoDB's $date"]),
         ('{"ID": 1}\n{"ID": 2}', [], ["'ID', not 'id'"]),
     ],
 )

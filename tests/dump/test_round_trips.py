@@ -567,12 +567,10 @@ def test_queue_timeouts_lose_no_rows(server, tmp_path, monkeypatch):
 @in_thread
 def test_user_is_restored_without_rejected_limits(server):
     warnings, session = [], DriverSession(ConnectionParams("127.0.0.1", server.port))
+    server.ask(SYSTEM.table("users").filter(r.row["id"] != "admin").delete())
     users = [{"id": "eve", "password": False, "max_connections": 0}, {"id": "", "password": False}]
     assert (
-        restore_accounts(
-            session, DumpManifest({}, users), Renames.parse(()), force=True, notify=pytest.fail, warn=warnings.append
-        )
-        == 1
+        restore_accounts(session, DumpManifest({}, users), Renames.parse(()), notify=print, warn=warnings.append) == 1
     )
     session.close()
     assert server.ask(SYSTEM.table("users").get("eve")) == {"id": "eve", "password": False}
@@ -621,19 +619,19 @@ def test_absent_primary_key_is_rejected(server, tmp_path):
 
 
 @in_thread
-def test_rounded_numbers_are_reported(server, tmp_path):
+def test_number_that_would_be_rounded_is_refused(server, tmp_path):
     into = ("-f", tmp_path / "rows.json", "--table", "shop.long", "--force")
     (tmp_path / "rows.json").write_text('[{"id": 9007199254740992, "a": 1e300, "b": true}]')
     assert "NOTE" not in command(server, dump.import_, *into)
     (tmp_path / "rows.json").write_text('[{"id": 175928847299117063}]')
-    assert "175928847299117063 in 'id', which is stored as 175928847299117056" in command(server, dump.import_, *into)
+    assert "175928847299117063 in the field 'id'" in command(server, dump.import_, *into, code=1)
 
 
 @in_thread
 def test_mongodb_values_are_reported(server, tmp_path):
     (tmp_path / "rows.json").write_text('{"_id": {"$oid": "5f"}, "at": {"$date": "2020-01-01T00:00:00Z"}}')
     output = command(server, dump.import_, "-f", tmp_path / "rows.json", "--table", "shop.mongo", "--force")
-    assert "$oid in '_id'" in output
+    assert "$oid, which is converted" in output
 
 
 @in_thread
@@ -653,7 +651,7 @@ def test_misspelled_key_is_reported(server, tmp_path):
         (tmp_path / "rows.json").write_text(json.dumps([{field: 1}]))
         output = command(server, dump.import_, *into)
         assert f"has '{field}', not 'id', so each row gets a new key" in output and f"with --pkey {field}." in output
-    for row in ({"name": 1}, {"_id": {"$oid": "5f"}}):  # an object cannot be a key
+    for row in ({"name": 1}, {"_id": {"a": "5f"}}):  # an object cannot be a key
         (tmp_path / "rows.json").write_text(json.dumps([row]))
         assert "new key" not in command(server, dump.import_, *into)
 

@@ -56,12 +56,12 @@ issues:
   backup_failed: The last backup failed
   backup_gap: The archive lag of a vault exceeds `backup.alarm_gap_ms`. The vault may be paused
   backup_log_grows: "The log [retained for a vault](vaults.md#when-a-vault-is-unavailable) has reached a quarter of its limit"
-  backup_log_limit: The retained log exceeded its limit and was released. Take a backup
+  backup_log_limit: The retained log exceeded its limit and was released. Repair the vault
   backup_lost: A vault cannot restore its latest state, or a backup that its policy or a hold covers. A warning for an earlier gap in the log
   backup_too_old: The newest backup of the whole server is older than `backup.alarm_age_ms`. A warning while a vault has none yet
   backup_vault_append_only: A vault [refuses deletions](ransomware.md#stores-that-refuse-deletions), and so keeps growing
   backup_vault_unconfirmed: After a recovery, a vault [may be an empty mount point](vaults.md#when-a-vault-is-unavailable)
-  backup_vault_broken: The archived log has a gap. Take a backup
+  backup_vault_broken: The archived log has a gap. The server takes a base backup
   backup_vault_exposed: Other accounts can read a vault. The description has the command that fixes it
   backup_vault_not_shared: A member could not write to the vault if it became leader
   backup_vault_of_other_cluster: "This cluster has no vault, and another cluster's vault was refused within the last hour.

@@ -114,7 +114,7 @@ def test_existing_directory_is_filled_with_its_marker_last(tmp_path, monkeypatch
         rename(path, target)
 
     def publish():
-        with publish_directory(tmp_path, ".part", is_private=True, last="b") as staging:
+        with publish_directory(tmp_path, ".part", last="b") as staging:
             for name in "abc":
                 (staging / name).touch()
 

@@ -57,6 +57,10 @@ class InstantLog:
     def applied_index(self) -> int:
         return self.machine.applied_index
 
+    @property
+    def last_index(self) -> int:
+        return self.machine.applied_index
+
     def propose(self, payload: bytes) -> tuple[int, int]:
         log_index = self.machine.applied_index + 1
         self.machine.apply([(log_index, payload)])
@@ -217,6 +221,10 @@ class LaggingLog(InstantLog):
         super().__init__(machine)
         self._proposed: list[tuple[int, bytes]] = []
         self._waiters: list[tuple[int, Callable[[Exception | None], None]]] = []
+
+    @property
+    def last_index(self) -> int:
+        return self.applied_index + len(self._proposed)
 
     def propose(self, payload: bytes) -> tuple[int, int]:
         log_index = self.applied_index + len(self._proposed) + 1

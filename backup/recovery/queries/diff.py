@@ -284,7 +284,11 @@ def _pair_tables(
 
     def is_allowed(uuid: str) -> bool:
         sides = ((before, old.get(uuid)), (after, new.get(uuid)))
-        return all(access.allows(table.database, uuid, state.table_name(table)) for state, table in sides if table)
+        return all(
+            access.allows(table.database, uuid, scan.table_name(table), scan.state.log_index)
+            for scan, table in sides
+            if table
+        )
 
     requested: set[str] = set()
     selectors: list[TableName | None] = [*names] or [None]

@@ -46,8 +46,8 @@ class PastAccess:
         for effect in decode(viewer.catalog).effects if viewer else ():
             self._now.apply(effect)
 
-    def allows(self, database_uuid: str, table_uuid: str, name: TableName) -> bool:
-        """Whether the user may read the rows that a table had while it had this name."""
+    def allows(self, database_uuid: str, table_uuid: str, name: TableName, log_index: int | None = None) -> bool:
+        """Whether the user may read the rows that a table had while it had this name, or had at one entry."""
         if self._viewer is None:
             return True
         from rewinddb.reql.context import historical_permissions  # most workers need no part of the query engine
@@ -57,7 +57,19 @@ class PastAccess:
             if not historical_permissions.has_historical_permission(self._now, self._viewer.user, permission, table):
                 self.missing = permission
                 return False
+        if log_index is not None and log_index < self.first_index(database_uuid, table_uuid, name):
+            self.missing = HISTORY
+            return False
         return True
+
+    def first_index(self, database_uuid: str, table_uuid: str, name: TableName) -> int:
+        """Returns the entry from which the user could read a table."""
+        if self._viewer is None:
+            return 0
+        from rewinddb.reql.context.historical_permissions import HistoricalTable, first_readable_index
+
+        table = HistoricalTable(database_uuid, name.database, table_uuid, name.table)
+        return first_readable_index(self._now, self._viewer.user, table)
 
     def shows_origins(self, table_uuid: str) -> bool:
         return self._viewer is None or table_uuid in self._viewer.with_origins

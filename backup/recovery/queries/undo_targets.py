@@ -127,12 +127,13 @@ class TouchedKeys:
 
 
 class WrittenTable(Struct, frozen=True):
-    """A table that the targeted queries wrote to, as it was then."""
+    """A table that the targeted queries wrote to, as it was then. The first of them began at `first_index`."""
 
     uuid: str
     database_uuid: str
     name: TableName
     primary_key: str
+    first_index: int = 0
 
 
 class UndoneQuery(Struct, frozen=True):
@@ -525,7 +526,9 @@ class UndoTargets:
                 if table is None:
                     raise NotInLog(f"The rows before query {query} are not in the available history.")
                 name = table_name(catalog, table)
-                self.tables[effect.table_id] = WrittenTable(table.uuid, table.database, name, table.primary_key)
+                self.tables[effect.table_id] = WrittenTable(
+                    table.uuid, table.database, name, table.primary_key, query.entry
+                )
 
     def _not_found(self, name: QueryId) -> NotInLog:
         if name in self._seen:

@@ -43,6 +43,7 @@ from rewinddb.model.origin import (
 )
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
+from rewinddb.model.users import HISTORY
 
 EXISTED: Final = "stood"  # the document existed when the known history begins
 CREATED: Final = "created"
@@ -191,11 +192,25 @@ def document_versions(
 
 
 def _visible(versions: Iterable[DocumentVersion], access: PastAccess) -> Iterator[DocumentVersion]:
-    """The survey has checked each table under the requested name, but a version may be from before a rename."""
+    """The survey has checked each table under the requested name, but a version may be from before a rename.
+
+    Of the versions from before the user could read the table, only the last is shown, as it stood at that entry.
+    """
+    stood: DocumentVersion | None = None
     for version in versions:
-        if access.allows(*version.identity):
-            has_origin = access.shows_origins(version.identity.uuid)
-            yield version if has_origin else replace(version, query="", origin=UNMARKED)
+        if not access.allows(*version.identity):
+            continue
+        if version.log_index < access.first_index(*version.identity):
+            if stood is not None or version.row is None:
+                access.missing = HISTORY
+            stood = None if version.row is None else replace(version, change=EXISTED, query="", origin=UNMARKED)
+            continue
+        if stood is not None:
+            yield stood
+        stood, has_origin = None, access.shows_origins(version.identity.uuid)
+        yield version if has_origin else replace(version, query="", origin=UNMARKED)
+    if stood is not None:
+        yield stood
 
 
 def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int, access: PastAccess) -> LogWalk:

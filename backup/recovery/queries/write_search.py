@@ -6,7 +6,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import chain, takewhile
 from typing import TYPE_CHECKING, Final
 
@@ -74,6 +74,7 @@ class WritesFilter:
         tables: table and database names; empty for all.
         table_uuids: tables that are selected whatever their name was at the time.
         readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
+        readable_since: by UUID, the entry before which a table's writes may not be shown.
         is_each: one group per query.
         largest: sort by rows instead of time.
         only_drops: list only drops of tables and databases.
@@ -99,6 +100,7 @@ class WritesFilter:
     folds: bool = False
     shapes: frozenset[tuple[str, str]] = frozenset()
     counts_jobs: bool = False
+    readable_since: dict[str, int] = field(default_factory=dict)
 
     @property
     def hides_rows(self) -> bool:
@@ -480,7 +482,10 @@ class WriteSearch:
                 self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
 
     def _count_rows(self, part: QueryEffects) -> dict[int, list[int]]:
-        return {} if self._filter.only_drops else count_rows(part, self._has_table, self._filter.key)
+        counts = {} if self._filter.only_drops else count_rows(part, self._has_table, self._filter.key)
+        if not (since := self._filter.readable_since):
+            return counts
+        return {one: rows for one, rows in counts.items() if part.query.entry >= since.get(self._uuids.get(one, ""), 0)}
 
     def _is_named(self, table_id: int) -> bool:
         writes_filter, name = self._filter, self._names.get(table_id)

@@ -78,7 +78,7 @@ def restore_to_directory(
     began_s = time.monotonic()
     data_dir = data_dir.absolute()
     with (
-        publish_directory(data_dir, RESTORING_SUFFIX, is_private=True, last="identity.json") as staging,
+        publish_directory(data_dir, RESTORING_SUFFIX, last="identity.json") as staging,
         closing(DataDirectory(staging)) as directory,
     ):
         planned = without_kept_rows(planned)

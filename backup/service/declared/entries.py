@@ -99,11 +99,17 @@ def parse_declarations(settings: Backup) -> Declarations:
 def declaration_warnings(settings: Settings) -> Iterator[str]:
     """Yields the likely mistakes in valid entries, such as a line that a template has left blank."""
     for entry in parse_declarations(settings.backup).vaults:
-        if mention := unused_key(entry.document, entry.row, settings.bootstrap):
-            yield f"The {entry.title} is declared without encryption, although {mention}. Give its entry a key."
         for name, value in {**entry.row, **(entry.row.get("retention") or {})}.items():
             if value is None and name not in KEY_FIELDS:
                 yield f"`{name}` of the {entry.title} is blank, and has no effect."
+
+
+def check_declared_keys(settings: Settings) -> None:
+    """Refuses a vault that would be stored in the clear although the settings mention a key for it."""
+    for entry in parse_declarations(settings.backup).vaults:
+        if mention := unused_key(entry.document, entry.row, settings.bootstrap):
+            message = f"backup.vaults: The {entry.title} would not be encrypted, although {mention}."
+            raise BadSetting(message, "Give its entry the key, or delete that line if it needs none.")
 
 
 def unused_key(vault: VaultDocument, declared: Row, bootstrap: Bootstrap) -> str:

@@ -10,7 +10,6 @@ import logging
 from collections.abc import Iterator
 from typing import Final
 
-from rewinddb.backup.service.archiver import OK
 from rewinddb.backup.service.declared.bootstrap_check import BootstrapCheck
 from rewinddb.backup.service.declared.entries import (
     KEY_FIELDS,
@@ -23,16 +22,22 @@ from rewinddb.backup.service.declared.entries import (
     unused_key,
 )
 from rewinddb.backup.service.declared.vault_jobs import CHECK_TIMEOUT_S, FindOtherOwner
-from rewinddb.backup.service.documents import BACKUPS, VAULTS, ScheduleDocument, VaultDocument, new_backup
+from rewinddb.backup.service.documents import (
+    ARCHIVER_USER,
+    BACKUPS,
+    VAULTS,
+    ScheduleDocument,
+    VaultDocument,
+    new_backup,
+)
 from rewinddb.backup.service.service import BackupService
-from rewinddb.backup.service.succession.first_backup import MAX_DELAY_S, MIN_DELAY_S
 from rewinddb.backup.service.tables import CHECK_PLACE
 from rewinddb.backup.vaults.format.access import VaultRef
 from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Row
+from rewinddb.model.documents import Row, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.issue import Issue
@@ -41,11 +46,9 @@ from rewinddb.server.cluster.member_queries import insert_row
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.launcher import wait_unless_stalled
-from rewinddb.server.jobs.queue import ACTIVE
 
 log = logging.getLogger("rewinddb.backup")
 
-REQUESTED_BY: Final = "settings"
 FIRST_RETRY_S: Final = 2.0
 MAX_RETRY_S: Final = 30.0
 LEADER_WAIT_S: Final = 60.0  # after which a follower reports a row that the leader has not created
@@ -65,9 +68,8 @@ class DeclaredBackups:
         self._errors: dict[str, str] = {}  # why a row could not be created, by the entry's title
         self._logged: set[str] = set()
         self._creation = BackgroundTask("adding the declared vaults and schedules", log, seconds=self._seconds)
-        self._backup = BackgroundTask("requesting a first backup", log, level=logging.DEBUG, seconds=self._seconds)
+        self._adoption = BackgroundTask("adopting a declared key", log, seconds=self._seconds)
         self._creation_backoff = Backoff(FIRST_RETRY_S, MAX_RETRY_S)
-        self._backup_backoff = Backoff(MIN_DELAY_S, MAX_DELAY_S)
         self._complete_s = self._seconds()  # the last time that no row was missing
 
     def tick(self) -> None:
@@ -79,9 +81,8 @@ class DeclaredBackups:
             self._creation_backoff.reset()
         elif self._creation.is_due:
             self._creation.start(self._create_rows)
-        if self._may_write and self._backup.is_due and self._without_backup(self._documents.catalog()):
-            self._backup.postpone(self._backup_backoff.next_delay_s())
-            self._backup.start(self._documents.change, self._first_backup)
+        if self._may_write and any(self._adopt_keys(self._documents.catalog())):
+            self._adoption.start(self._documents.change, self._adopt_keys)
         self._bootstrap.tick()
         self.log_new_issues()
 
@@ -175,26 +176,14 @@ class DeclaredBackups:
             self._errors.pop(entry.title, None)
             log.info("added the %s, which the settings declare", entry.title)
 
-    # -- the first backup
-
-    def _without_backup(self, catalog: Catalog) -> list[str]:
-        """Returns the working declared vaults that have never had a backup. Lost backups are left to their issue."""
-        inventory, names = self._backups.inventory, []
-        for vault in filter(None, (stored_vault(entry, catalog) for entry in self._declared.vaults)):
-            status, listing = self._backups.archiver.statuses.get(vault.id), inventory.listing(vault)
-            if status is None or status.state != OK or vault.pause or listing is None:
-                continue
-            if any(not image.selection for image in listing.images) or inventory.newest_s(vault) is not None:
-                continue
-            is_queued = any(job.state in ACTIVE and vault.name in job.vaults for job in BACKUPS.all(catalog).values())
-            if not is_queued and not inventory.has_lost_all(vault):
-                names.append(vault.name)
-        return names
-
-    def _first_backup(self, catalog: Catalog) -> Iterator[Effect]:
-        if vaults := self._without_backup(catalog):
-            job = new_backup(vaults, self._documents.now_ms(), REQUESTED_BY)
-            yield BACKUPS.put(catalog, job.id, job)
+    def _adopt_keys(self, catalog: Catalog) -> Iterator[Effect]:
+        """Gives an unencrypted vault its declared key, which weakens nothing, and a full backup under that key."""
+        for entry in self._declared.vaults:
+            vault, keys = stored_vault(entry, catalog), {name: getattr(entry.document, name) for name in KEY_FIELDS}
+            if vault is not None and any(keys.values()) and not (vault.key_file or vault.passphrase_file):
+                yield VAULTS.put(catalog, vault.id, replace(vault, **keys))
+                job = new_backup([vault.name], self._documents.now_ms(), ARCHIVER_USER)
+                yield from () if vault.pause else [BACKUPS.put(catalog, job.id, job)]
 
     # -- issues
 
@@ -214,14 +203,14 @@ class DeclaredBackups:
                     f"the file and restart, or apply it with `{entry.update_command(stored)}`."
                 )
                 if "url" in differences:
-                    text += " The new location must be empty or this cluster's own, and then needs `rewinddb backup`."
+                    text += " The new location must be empty or this cluster's own."
                 keys = [getattr(entry.document, name) for name in KEY_FIELDS if differences.keys() & KEY_FIELDS]
                 lacks_key = any(keys) and not any(getattr(stored, name) for name in KEY_FIELDS)
                 if lacks_key:
-                    text += " Until then, its backups are not encrypted. Afterwards, run `rewinddb backup --full`."
+                    text += " Its backups are not encrypted until then, or until the leader has this file."
                 elif keys and not any(keys):
                     text += " That command turns encryption off."
-                yield Issue("backup_settings_differ", entry.title, lacks_key, text, {**info, "fields": [*differences]})
+                yield Issue("backup_settings_differ", entry.title, any(keys), text, {**info, "fields": [*differences]})
         elif error := self._errors.get(entry.title):
             text = f"The {entry.title} of the settings file could not be added, and is tried again. {error}"
             yield Issue(NOT_CREATED, entry.title, entry.table == VAULTS.name, text, {**info, "error": error})
@@ -233,13 +222,10 @@ class DeclaredBackups:
             yield Issue.warning(NOT_CREATED, entry.title, text, {**info, "error": None})
 
     def _key_issues(self, catalog: Catalog) -> Iterator[Issue]:
-        """Reports the unencrypted vaults for which the file mentions a key without declaring one."""
-        rows = {vault.id: one.row for one in self._declared.vaults if (vault := stored_vault(one, catalog))}
+        """Reports an undeclared vault without encryption whose URL has a key in `bootstrap`."""
+        declared = {vault.id for one in self._declared.vaults if (vault := stored_vault(one, catalog))}
         for vault in VAULTS.all(catalog).values():
-            row = rows.get(vault.id, {})
-            if not any(map(row.get, KEY_FIELDS)) and (
-                mention := unused_key(vault, row, self._server.settings.bootstrap)
-            ):
+            if vault.id not in declared and (mention := unused_key(vault, {}, self._server.settings.bootstrap)):
                 text = (
                     f"The vault {vault.name} is not encrypted, although {mention}. Name its key in backup.vaults, or "
                     "delete that line if it needs none, and restart."

@@ -3,8 +3,9 @@
 - A dropped table gets its grants back.
 - A table that replaces another takes over its grants.
 - What a user is denied on the original is denied on a copy, whatever its name and database.
+- A user who cannot read the original is denied `read` on the copy.
 
-If a user can still read restored rows but not their original, the restore reports it.
+Single rows go into a table that has other rows too, where a denial would be wrong. That is refused instead.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.users import HISTORY, USERS, Scope, User, UserGrants
 from rewinddb.reql.context.historical_permissions import (
@@ -47,14 +49,13 @@ class TableCopy:
 
 def grant_effects(
     catalog: Catalog, copies: Iterable[TableCopy], replaced: Mapping[str, str], maybe_yield: MaybeYield = never_yield
-) -> tuple[list[Effect], list[str]]:
-    """Returns the effects that set the permissions on restored tables, and the warnings of `exposure_warnings`.
+) -> list[Effect]:
+    """Returns the effects that set the permissions on restored tables.
 
     `replaced` maps the UUID of each replaced table to that of its replacement.
     """
     copies = list(copies)
     effects: list[Effect] = []
-    result: list[str] = []
     old_of = {new: old for old, new in replaced.items()}
     for user, document, concerned in _concerned_users(catalog, copies, old_of, maybe_yield):
         before, tables = document.permissions, document.permissions.tables.copy()
@@ -66,11 +67,10 @@ def grant_effects(
         grants = replace(before, tables=tables)
         if grants != before:
             effects.append(USERS.put(catalog, user, replace(document, permissions=grants)))
-        result += _user_warnings(catalog, user, grants, paced(concerned, maybe_yield))
         maybe_yield()
     effects += [successor_effect(catalog, old, new) for old, new in paced(replaced.items(), maybe_yield)]
     effects += [DROPPED_GRANTS.delete(copy.table) for copy in copies if DROPPED_GRANTS.get(catalog, copy.table)]
-    return effects, result
+    return effects
 
 
 def _concerned_users(
@@ -109,29 +109,29 @@ def _scope_on(catalog: Catalog, user: str, grants: UserGrants, copy: TableCopy, 
         for permission in (*LOCAL, HISTORY)
         if now.has(permission, copy.database, copy.table) and is_denied(catalog, user, permission, copy.original)
     }
+    if _is_exposed(catalog, user, now, copy):
+        denied["read"] = False
     return {**scope, **denied}
 
 
-def exposure_warnings(catalog: Catalog, copies: Iterable[TableCopy]) -> list[str]:
-    """Returns a warning for each user who can read a copy but not its original."""
-    copies = list(copies)
-    return [
-        text
-        for user, document in _non_admin_users(catalog)
-        for text in _user_warnings(catalog, user, document.permissions, copies)
-    ]
-
-
-def _user_warnings(catalog: Catalog, user: str, permissions: UserGrants, copies: Iterable[TableCopy]) -> Iterator[str]:
-    """`permissions` are the user's new permissions; the catalog has the previous ones."""
-    for copy in copies:
-        if (
-            is_known(catalog, copy.original)
-            and permissions.has("read", copy.database, copy.table)
-            and not has_historical_permission(catalog, user, "read", copy.original, include_dropped=True)
-        ):
+def refuse_exposure(catalog: Catalog, copy: TableCopy) -> None:
+    """Raises BadSetting if a user can read the existing table `copy`, but not the original of its new rows."""
+    for user, document in _non_admin_users(catalog):
+        if _is_exposed(catalog, user, document.permissions, copy):
             original = "the older table of that name" if copy.name == copy.original_name else copy.original_name
-            yield f"User `{user}` may read {copy.name}, but not {original}, where its rows come from."
+            raise BadSetting(
+                f"User `{user}` may read {copy.name}, but not {original}, where the rows come from.",
+                "Choose another table, or change the permissions of that user first.",
+            )
+
+
+def _is_exposed(catalog: Catalog, user: str, grants: UserGrants, copy: TableCopy) -> bool:
+    """`grants` are the user's new permissions; the catalog has the previous ones."""
+    return (
+        is_known(catalog, copy.original)
+        and grants.has("read", copy.database, copy.table)
+        and not has_historical_permission(catalog, user, "read", copy.original, include_dropped=True)
+    )
 
 
 def _non_admin_users(catalog: Catalog) -> Iterator[tuple[str, User]]:

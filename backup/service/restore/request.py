@@ -70,7 +70,6 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
         plan, lines: the restore plan as JSON and, for a dry run, as text.
         into: the URL of the proxied cluster, if tables are restored there.
         effects: the outcome of a dry run, or what is written to that cluster.
-        opened: see `grants.exposure_warnings`.
         revived: those of the `restored` tables that were kept, so that no rows were copied.
         unchanged: those that nothing had changed since the target, and that stayed in place.
         not_there: the `keys` that had no document at the target.
@@ -101,7 +100,6 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     not_in_step: list[GapReport] | UnsetType = UNSET
     lines: list[str] | UnsetType = UNSET
     effects: list[TablePreview] | UnsetType = UNSET
-    opened: list[str] | UnsetType = UNSET
     not_there: list[Any] | UnsetType = UNSET
     into: str | UnsetType = UNSET
 

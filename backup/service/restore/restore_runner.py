@@ -55,7 +55,6 @@ from rewinddb.backup.service.restore.writing import (
     ScratchTables,
     TableRestore,
     constraint_warnings,
-    place_tables,
     put_documents,
     require_features,
 )
@@ -302,11 +301,8 @@ class RestoreRunner:
         )
         if row.dry_run:
             await self._in_fiber(partial(self._check_writable, targets))
-            effects, opened = (
-                [preview_replacement(data, targets[0], row.rows)],
-                place_tables(data.catalog, targets).opened,
-            )
-            return replace(row, phase="planned", rows=0, bytes=0, lines=[], effects=effects, opened=opened)
+            effects = [preview_replacement(data, targets[0], row.rows)]
+            return replace(row, phase="planned", rows=0, bytes=0, lines=[], effects=effects)
         self._tables = tables = TableRestore(
             data,
             fibers,
@@ -351,8 +347,7 @@ class RestoreRunner:
                 for one in each
             )
         effects = await self._in_fiber(partial(list[TablePreview], previews))
-        places = await self._in_fiber(partial(place_tables, data.catalog.snapshot(), targets, (), maybe_yield))
-        return replace(row, effects=[*(row.effects or ()), *effects], opened=places.opened)
+        return replace(row, effects=[*(row.effects or ()), *effects])
 
     def _check_writable(self, targets: Sequence[TableToRestore]) -> None:
         """Raises what writing the tables would. Must run in a fiber."""

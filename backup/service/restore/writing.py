@@ -20,7 +20,7 @@ from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
-from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
+from rewinddb.backup.service.restore.grants import TableCopy, grant_effects, refuse_exposure
 from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.backup.service.restore.reuse import MustCopy, StoredTables
@@ -170,7 +170,6 @@ class TableRestore:
         return self._scratch.ids[source_id]
 
     def publish(self, row: RestoreJob) -> RestoreJob:
-        """Gives the tables their names, and commits `row` as the job's outcome. Returns it with `opened` set."""
         data, self._scratch.log_index = self._data, row.log_index
         with self._dropping_on_failure():
             published: RestoreJob = data.change_catalog(
@@ -300,7 +299,6 @@ class TableRestore:
             else:
                 effects.append(restored_table_effect(catalog, row, target, table, applied_index))
         effects.append(DropDatabase(self._scratch.uuid))
-        row = replace(row, opened=places.opened)
         return [*effects, *places.grants, *self._job.finish(row, live)], row
 
     def _as_revived(self, target: TableToRestore) -> Table | None:
@@ -310,12 +308,11 @@ class TableRestore:
 
 
 class Placement(NamedTuple):
-    """Where restored tables go, and who gets access. See `grants.exposure_warnings` for `opened`."""
+    """Where restored tables go, and who gets access."""
 
     copies: list[TableCopy]
     new_databases: list[Effect]
     grants: list[Effect]
-    opened: list[str]
 
 
 def place_tables(
@@ -339,7 +336,7 @@ def place_tables(
         if (old := find_table(catalog, target.name)) is not None:
             replaced[old.uuid] = uuid
         copies.append(table_copy(target, databases[database], uuid))
-    return Placement(copies, new_databases, *grant_effects(catalog, copies, replaced, maybe_yield))
+    return Placement(copies, new_databases, grant_effects(catalog, copies, replaced, maybe_yield))
 
 
 def require_features(data: Data, targets: Iterable[TableToRestore]) -> None:
@@ -409,7 +406,7 @@ def put_documents(
     job: Job[RestoreJob],
     row: RestoreJob,
 ) -> RestoreJob:
-    """Writes single documents into a table, in one entry with `row` as the job's outcome. Returns it with `opened` set.
+    """Writes single documents into a table, in one entry with `row` as the job's outcome.
 
     A dry run makes the same checks. Raises BadSetting if the table is missing or has another primary key.
     """
@@ -439,9 +436,9 @@ def _put_documents(
             f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
             f"`{target.source.definition.primary_key}`."
         )
+    refuse_exposure(data.catalog, table_copy(target, table.database, table.uuid))
     batch = data.previewing(table.table_id) if row.dry_run else data.writing(table.table_id, query)
     fill_batch(batch, rows)
-    row = replace(row, opened=exposure_warnings(data.catalog, [table_copy(target, table.database, table.uuid)]))
     if rows:
         provenance = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
         batch.commit(job=lambda catalog: [*provenance, *job.finish(row, catalog)])

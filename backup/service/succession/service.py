@@ -10,7 +10,6 @@ from rewinddb.backup.service.documents import VaultDocument
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.claim_delivery import ClaimDelivery
 from rewinddb.backup.service.succession.fence import LISTING_TIMEOUT_S, Fence
-from rewinddb.backup.service.succession.first_backup import first_backup_effects
 from rewinddb.backup.service.succession.handover import HandoverRecorder
 from rewinddb.backup.service.succession.request import ROLE_CHANGES, describe_role_change, parse_role_change
 from rewinddb.backup.service.succession.rivals import Rivals
@@ -24,7 +23,6 @@ from rewinddb.model.succession import SUCCESSION, Role, Succession
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import WaitTimeout
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import ignore_logged_failure
 from rewinddb.server.jobs.queue import JobQueue
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import SystemTable
@@ -77,16 +75,11 @@ class SuccessionService:
         backups.issue_sources.append(self._issues)
 
     def tick(self) -> None:
-        documents = self._server.documents
         self.fence.tick()
         self.startup_check.tick()
         self._rivals.tick()
         self._handover.tick()
         self._delivery.tick()
-        may_back_up = documents.is_leader() and self.fence.state.is_current
-        if may_back_up and any(first_backup_effects(documents.catalog(), documents.now_ms())):
-            queued = documents.change(lambda catalog: first_backup_effects(catalog, documents.now_ms()))
-            queued.addErrback(ignore_logged_failure)
 
     def _driver_address(self) -> str:
         cluster, port = self._server.cluster, self._server.settings.driver.port

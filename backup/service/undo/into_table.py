@@ -11,7 +11,7 @@ from typing import Final
 from uuid import uuid4
 
 from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
-from rewinddb.backup.service.restore.grants import TableCopy, exposure_warnings, grant_effects
+from rewinddb.backup.service.restore.grants import TableCopy, grant_effects, refuse_exposure
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.undo.request import check_table_permissions
 from rewinddb.model.catalog import Catalog, Table
@@ -35,7 +35,7 @@ def create_into_table(
     user: str,
     count: Callable[[int], int],
     sources: Sequence[Source],
-) -> tuple[list[Effect], list[str]]:
+) -> list[Effect]:
     """Returns the effects that create the table if it is missing and record its sources, and warnings.
 
     Args:
@@ -65,15 +65,16 @@ def create_into_table(
             raise BadSetting(
                 f"Table {name} already exists.", "Name a new table, or an empty one with the same primary key."
             )
-        return [copy_effect(catalog, existing, sources)], exposure_warnings(catalog, copies)
+        refuse_exposure(catalog, copies[0])
+        return [copy_effect(catalog, existing, sources)]
     for permission in REQUIRED_PERMISSIONS if user != ADMIN else ():
         if not current_grants(catalog, user).has(permission, database.uuid, uuid):
             raise BadSetting(f"User `{user}` does not have the required `{permission}` permission on {name}.")
     definition = TableDefinition(primary_key=past_table.primary_key)
-    grants, opened = grant_effects(catalog, copies, {})
+    grants = grant_effects(catalog, copies, {})
     table = Table(allocate_id(), uuid, database.uuid, str(name.table), definition.primary_key, {})
     created = definition.create_effect(table.table_id, uuid, database.uuid, table.name)
-    return [created, copy_effect(catalog, table, sources), *grants], opened
+    return [created, copy_effect(catalog, table, sources), *grants]
 
 
 def get_into_table(catalog: Catalog, name: str, primary_key: str, user: str) -> Table:

@@ -115,7 +115,6 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
         counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
-        opened: see `restore.grants.exposure_warnings`.
         done: (table ID, key in hex) of the last row processed.
         source: the URL of the proxied cluster, once an undo `is_of_period` has been accepted for it.
         reverted: see `encode_reverted`. Only the log needs it.
@@ -165,7 +164,6 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     in_conflict: dict[str, int] = {}
     conflicts: list[FieldSample] = []
     counters: dict[str, int] | UnsetType = UNSET
-    opened: list[str] = []
     warnings: list[str] = []
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET

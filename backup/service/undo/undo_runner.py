@@ -46,6 +46,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import remove_tree
+from rewinddb.reql.context.historical_permissions import HistoricalTable, describe_unreadable_past, first_readable_index
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
@@ -161,6 +162,9 @@ class UndoRunner:
                 for written in found.tables.values():
                     if (table := current_table(catalog, written)) is not None:
                         check_table_permissions(catalog, row.requested_by, table, str(written.name), row.into is None)
+                    past = HistoricalTable(written.database_uuid, written.name.database, written.uuid, None)
+                    if written.first_index < first_readable_index(catalog, row.requested_by, past):
+                        raise BadSetting(describe_unreadable_past(row.requested_by, str(written.name)))
 
             def on_rows(rows: int) -> None:
                 job.row = replace(job.row, phase="previewing" if row.dry_run else "undoing")

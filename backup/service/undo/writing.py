@@ -217,17 +217,16 @@ class RowUndo:
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         """Builds the undo's first entry, which determines its query ID."""
         self._check()  # it may have been cancelled while it waited for the catalog
-        made, opened = self._make_into(catalog, allocate_id)
-        self._job.row = replace(self._job.row, opened=opened)
+        made = self._make_into(catalog, allocate_id)
         if self._job.row.into is not None:
             self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
         made += pause_effects(current_tables(catalog, self._source.expired))
         return [*self._job.record(self._job.row, catalog), *made], None
 
-    def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
+    def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> list[Effect]:
         row = self._job.row
         if row.into is None:
-            return [], []
+            return []
         tables = {
             self._source.successors.get(past_table.uuid, past_table.uuid): past_table
             for past_table in self._source.tables.values()

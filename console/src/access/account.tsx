@@ -25,7 +25,7 @@ export function AccountDialog({
     <Dialog
       title={user === undefined ? 'New user' : `Password of ${user}`}
       action={user === undefined ? 'Create' : 'Save'}
-      isReady={name !== ''}
+      isReady={name !== '' && (user === undefined || password !== '')}
       onClose={onClose}
       onAction={save}
     >
@@ -42,9 +42,13 @@ export function AccountDialog({
           />
         </Field>
       )}
-      <Field label="Password" hint="Without a password, the name alone is enough to log in.">
+      <Field
+        label="Password"
+        hint={user === undefined ? 'Without a password, the name alone is enough to log in.' : undefined}
+      >
         <input
           type="password"
+          required={user !== undefined}
           autoFocus={user !== undefined}
           autocomplete="new-password"
           value={password}

@@ -12,30 +12,25 @@ import { ConnectSnippet } from './connect';
 const HOUR_S = 3600;
 const LIFETIMES_S = { day: 24 * HOUR_S, week: 7 * 24 * HOUR_S, ever: null } as const;
 
-export const HookWarning = ({ tables }: { tables: string[] }) => (
-  <p class="note" role="note">
-    The write hooks of {tables.join(', ')} do not run in this branch, so writes may succeed here that fail on the
-    server. To run them, create a branch with "Run write hooks".
-  </p>
-);
-
 export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
   const [name, setName] = useState('');
   const [of, setOf] = useState<'now' | 'then'>(viewedTime.value === null ? 'now' : 'then');
   const [lifetime, setLifetime] = useState<keyof typeof LIFETIMES_S>('week');
   const [keepsPasswords, setKeepsPasswords] = useState(false);
-  const [runsHooks, setRunsHooks] = useState(false);
   const [created, setCreated] = useState<BranchRow>();
   if (created)
     return (
       <Dialog key="made" title={`${created.name} is ready`} onClose={onClose}>
         {created.password && (
           <p>
-            In the branch, all users who have a password have this one: <code>{created.password}</code>. It is shown
-            only once.
+            In the branch, admin has the password <code>{created.password}</code>. It is shown only once.
           </p>
         )}
-        {created.disabled_write_hooks && <HookWarning tables={created.disabled_write_hooks} />}
+        {Object.entries(created.passwords ?? {}).map(([user, password]) => (
+          <p key={user}>
+            The password of {user} is <code>{password}</code>.
+          </p>
+        ))}
         <ConnectSnippet branch={created} />
       </Dialog>
     );
@@ -47,7 +42,6 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
       name,
       expires,
       keep_passwords: keepsPasswords,
-      allow: runsHooks ? ['write_hooks'] : [],
       ...(of === 'then' ? { at: viewedTime.value } : {}),
     };
     const response = await write<{ changes: { new_val: BranchRow }[] }>(
@@ -103,15 +97,6 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
           onChange={event => setKeepsPasswords(event.currentTarget.checked)}
         />
         Keep this server's passwords
-      </label>
-      <label class="check">
-        <input
-          type="checkbox"
-          name="hooks"
-          checked={runsHooks}
-          onChange={event => setRunsHooks(event.currentTarget.checked)}
-        />
-        Run write hooks
       </label>
     </Dialog>
   );

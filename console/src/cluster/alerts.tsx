@@ -46,7 +46,7 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
   const [proxy, setProxy] = useState('');
   const [usesStarttls, setUsesStarttls] = useState(true);
   const [isCritical, setCritical] = useState(false);
-  const [hasDestructive, setDestructive] = useState(false);
+  const [hasDestructive, setDestructive] = useState(true);
   const { urlLabel, hint, example } = KINDS[kind]!;
   const isTaken = taken.includes(name);
   const add = async (): Promise<void> => {
@@ -56,7 +56,7 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
         : kind === 'pagerduty'
           ? { routing_key: key, proxy }
           : { proxy };
-    const subjects = { critical_only: isCritical, ...(hasDestructive ? { destructive_queries: true } : {}) };
+    const subjects = { critical_only: isCritical, destructive_queries: hasDestructive };
     await write(system('alert_targets').insert({ name, kind, ...subjects, ...(urlLabel ? { url } : {}), ...more }));
     onDone();
   };

@@ -54,12 +54,6 @@ function Card({ branch, onStep }: { branch: BranchRow; onStep: (step: Step) => v
               created {ago(msOf(branch.made))}
               {expires ? `, expires in ${seconds((msOf(expires) - Date.now()) / 1000)}` : ', never expires'}
             </dd>
-            {!branch.read_only && !branch.allow.includes('write_hooks') && (
-              <>
-                <dt>Write hooks</dt>
-                <dd>do not run in this branch</dd>
-              </>
-            )}
             <dt>Disk</dt>
             <dd>
               {bytes(branch.own_bytes!)} of its own, {bytes(branch.shared_bytes!)} shared with the server

@@ -18,6 +18,7 @@ const PASSWORDS: Record<string, string> = {
 type DialogState =
   | { kind: 'new' }
   | { kind: 'password'; user: string }
+  | { kind: 'no password'; user: string }
   | { kind: 'remove'; user: string }
   | { kind: 'grant'; start: Partial<PermissionRow> };
 
@@ -73,6 +74,11 @@ export default function Users() {
               <button class="button" onClick={() => setDialog({ kind: 'password', user: user.id })}>
                 Set password
               </button>
+              {user.password === true && (
+                <button class="button plain danger" onClick={() => setDialog({ kind: 'no password', user: user.id })}>
+                  Clear password
+                </button>
+              )}
               {user.id !== 'admin' && (
                 <>
                   <button class="button" onClick={() => setDialog({ kind: 'grant', start: { user: user.id } })}>
@@ -104,6 +110,20 @@ export default function Users() {
         />
       )}
       {dialog?.kind === 'password' && <AccountDialog user={dialog.user} onClose={close} onDone={reload} />}
+      {dialog?.kind === 'no password' && (
+        <Dialog
+          title={`Clear the password of ${dialog.user}?`}
+          isDestructive
+          action="Clear"
+          onClose={close}
+          onAction={async () => {
+            await write(system('users').get(dialog.user).update({ password: false }));
+            reload();
+          }}
+        >
+          <p>Anyone who can reach this server can then log in as {dialog.user}.</p>
+        </Dialog>
+      )}
       {dialog?.kind === 'grant' && value && (
         <GrantDialog
           users={value.users.map(user => user.id).filter(name => name !== 'admin')}

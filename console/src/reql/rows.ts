@@ -93,8 +93,8 @@ export interface BranchRow {
   own_bytes?: number;
   shared_bytes?: number;
   password?: string;
+  passwords?: Record<string, string>;
   prepared?: StatementReport[];
-  disabled_write_hooks?: string[];
 }
 
 export interface ChangeRow {
@@ -691,7 +691,6 @@ export interface RestoreJob {
   not_in_step?: GapReport[];
   lines?: string[];
   effects?: TablePreview[];
-  opened?: string[];
   not_there?: unknown[];
   into?: string;
 }
@@ -830,7 +829,6 @@ export interface StatementReport {
   statement: string;
   result: unknown;
   totals?: Record<string, number>;
-  warnings?: string[];
 }
 
 export interface StorageRow {
@@ -1055,7 +1053,6 @@ export interface UndoJob {
   in_conflict: Record<string, number>;
   conflicts: FieldSample[];
   counters?: Record<string, number>;
-  opened: string[];
   warnings: string[];
   done: [number, string] | null;
   reverted?: string;

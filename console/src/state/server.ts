@@ -4,7 +4,7 @@ import { batch, computed, effect, signal, untracked } from '@preact/signals';
 import type { ClusterEngine, DrillReport, IssueRow, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
-import { fetchNow, isLeaderless, isPermissionError, session } from './session';
+import { fetchNow, isFenced, isLeaderless, isPermissionError, session } from './session';
 
 export type Vault = Pick<
   VaultDocument,
@@ -119,4 +119,7 @@ export const shippedIndex = computed(() =>
 
 /** Whether the cluster was demoted or replaced. */
 export const isNotCurrent = computed(() => issues.value.some(issue => issue.type === 'cluster_not_current'));
+effect(() => {
+  isFenced.value = isNotCurrent.value;
+});
 export const NOT_CURRENT = 'This cluster is not current, and is read-only';

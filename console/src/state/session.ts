@@ -5,6 +5,8 @@ import type { SessionState } from '../reql/rows';
 import type { Raw, Term } from '../reql/terms';
 import { viewedTime } from './route';
 
+/** Whether the cluster is demoted or replaced, which every page then shows. */
+export const isFenced = signal(false);
 export const session = signal<SessionState | null>(null);
 export const isReachable = signal(true);
 /** Whether the server last reported that its cluster has no leader. */
@@ -101,8 +103,9 @@ export const fetchViewed = <T>(term: Term, options: Record<string, Raw> = {}, si
 /** The run options that make a query read at the viewed time. */
 export const viewOptions = (): Record<string, Raw> => (viewedTime.value === null ? {} : { at: viewedTime.value });
 
-/** The run options for browsing. Without a leader, only this server's own copy can be read. */
-export const browseOptions = (): Record<string, Raw> => (isLeaderless.value ? { read_mode: 'outdated' } : {});
+/** The run options for browsing. Without a leader or beside a successor, only outdated reads work. */
+export const browseOptions = (): Record<string, Raw> =>
+  isLeaderless.value || isFenced.value ? { read_mode: 'outdated' } : {};
 
 /** Whether an error is a permission error. */
 export const isPermissionError = (error: unknown): boolean => error instanceof QueryError && error.isPermissionError;

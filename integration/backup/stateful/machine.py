@@ -88,6 +88,8 @@ class Machine(RuleBasedStateMachine):
     def set_up(self):
         """Creates two tenants with a table of the same name, which both users may write."""
         self.log("create a.t and b.t; anna and bob are writers of both databases")
+        for user in USERS:  # the model does not record since when a user could read
+            self.server.run(r.grant(user, {"history": True}))
         for database in self.model.databases:
             self.server.run(r.db_create(database))
             for user in USERS:
@@ -162,7 +164,11 @@ class Machine(RuleBasedStateMachine):
 
     def read_grants(self):
         """The grants on the server, by (user, database or table name)."""
-        rows = self.server.run(SYSTEM.table("permissions").filter(r.row["user"] != ADMIN).coerce_to("array"))
+        rows = self.server.run(
+            SYSTEM.table("permissions")
+            .filter(r.row.has_fields("database") & (r.row["user"] != ADMIN))
+            .coerce_to("array")
+        )
         return {
             (row["user"], ".".join(row[part] for part in ("database", "table") if part in row)): row["permissions"]
             for row in rows

@@ -66,6 +66,6 @@ def test_proxy_and_starttls_are_saved(conn, page, web):
         browser.until_gone(".dialog")
         assert targets.get("chat")["proxy"].run(conn) == "none"
         assert targets.get("relay")["starttls"].run(conn) is False
-        assert targets.order_by("name")["destructive_queries"].run(conn) == [True, False]
+        assert targets.order_by("name")["destructive_queries"].run(conn) == [False, True]
     finally:
         targets.delete().run(conn)

@@ -67,23 +67,6 @@ def test_duplicate_branch_name_is_reported(conn, people, page):
         BRANCHES.delete().run(conn)
 
 
-@pytest.mark.parametrize("runs_hooks", [False, True])
-def test_disabled_write_hooks_are_reported(conn, people, page, runs_hooks):
-    people.set_write_hook(lambda _context, _old, new: new).run(conn)
-    browser = page("branches?new=")
-    try:
-        browser.fill(".dialog input", "hooks")
-        if runs_hooks:
-            browser.click(".dialog [name=hooks]")
-        browser.click("text=Create")
-        browser.until(".dialog pre", "port=")
-        assert ("test.people" in browser.text(".dialog [role=note]")) != runs_hooks
-        assert ("Write hooks" in browser.until("[aria-label=hooks]", "Disk")) != runs_hooks
-        capture(browser, f"branch-hooks-{runs_hooks}")
-    finally:
-        BRANCHES.delete().run(conn)
-
-
 def test_branch_is_browsed_and_queried(server, conn, people, page):
     BRANCHES.insert({"name": "staging"}).run(conn)
     try:

@@ -88,3 +88,18 @@ def test_restore_on_a_proxy_names_and_writes_the_cluster(source, there, browser,
     browser.click("text=Replace")
     browser.until(".dialog a", "shop.orders")
     assert orders.count().run(there) == 50
+
+
+def test_password_is_cleared_only_by_a_confirmed_action(conn, page):
+    user = SYSTEM.table("users").get("app")
+    SYSTEM.table("users").insert({"id": "app", "password": "ours"}).run(conn)
+    browser = page("users")
+    browser.click("[aria-label=app] header .button")
+    browser.until(".dialog", "Password of app")
+    assert browser.exists(".dialog button[disabled]")
+    browser = page("users")
+    browser.click("[aria-label=app] header .danger")
+    browser.until(".dialog", "Anyone who can reach")
+    assert user["password"].run(conn)
+    browser.click(".dialog .danger")
+    wait_until(lambda: user["password"].run(conn) is False)

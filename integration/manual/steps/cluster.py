@@ -7,6 +7,7 @@ for name in "abcd":
     guide.replace(
         f"--advertise {name}.example.org", f"--name {name} --advertise 127.0.0.1:{guide.machine(name).cluster_port}"
     )
+guide.replace(" --initial-password-file password", "")  # these servers listen only on the loopback address
 for token in ("rdb1.k9m...", "rdb1.x2q...", "rdb1.p7c..."):
     guide.replace(token, lambda: re.search(r"rdb1\.\S+", guide.output)[0])
 

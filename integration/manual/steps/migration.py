@@ -9,7 +9,6 @@ Recording("cluster", Path("cluster"))
 # %% Swap a single server: after block 1
 assert Path("rethinkdb_data/rewinddb/identity.json").exists()
 guide.replace("--data-dir empty", "")
-Path("password.txt").write_text("admin secret")
 
 # %% Restore data directories: after block 1
 assert r.table("sharded").count().run(r.connect()) == 45

@@ -19,7 +19,7 @@ from rewinddb.reql.feeds.change_stream.registry import WrittenTables
 from rewinddb.reql.feeds.change_stream.tables import StreamPosition, StreamTable, TableSet, require_database, tables_at
 from rewinddb.reql.feeds.hub import APPLY_POLL_S, NO_TABLE, UNAVAILABLE, hub_of
 from rewinddb.reql.feeds.positions import Progress, refusal
-from rewinddb.reql.feeds.resume import check_cluster, check_erased_keys, check_replayable, require_history
+from rewinddb.reql.feeds.resume import check_cluster, check_erased_keys, check_replayable, require_history, require_past
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream
 from rewinddb.reql.feeds.table_log import check_retained
 from rewinddb.reql.runtime.stored_values import Db
@@ -40,6 +40,8 @@ class ChangeStream(FeedStream):
         self._source: EventSource | None = None
         self._pass: Iterator[bytes] | None = None
         self._needed = ("read",) if position is None else ("read", HISTORY)
+        self._resumed_index = 0
+        self._resumed_tables: set[str] = set()
         self._revision = -1  # of the catalog at the last check
         self._room = CHUNK_EVENTS, CHUNK_BYTES
         self._was_read = False  # since the last tick
@@ -51,6 +53,8 @@ class ChangeStream(FeedStream):
         tables = TableSet(database, env.data.catalog)
         if position is not None:
             log_index, tables = position.in_log.log_index, self._check_position(position, tables, opened_at)
+            self._resumed_index, self._resumed_tables = log_index, {one.uuid for one in tables.by_id.values()}
+            require_past(env, HistoricalTable(database.uuid, database.name, None, None), log_index)
         self._source = source = EventSource(env, tables, log_index, self._require_table, self._check)
         if options.include_initial:
             self._begin_snapshot()
@@ -107,6 +111,9 @@ class ChangeStream(FeedStream):
                 if not has_historical_permission(self._env.data.catalog, permissions.user, permission, past):
                     denial = permissions.refusal(permission).message.rstrip(".")
                     raise refusal(f"it needs the changes of table `{table.name}`. {denial}", ReqlPermissionError)
+            # A table that was moved into the database later is copied, so only its earlier changes would be new.
+            if HISTORY in self._needed and table.uuid in self._resumed_tables:
+                require_past(self._env, past, self._resumed_index)
 
     # -- events
 

@@ -48,6 +48,10 @@ def decide(tmp_path, monkeypatch):
     ],
 )
 def test_unused_data_are_named(decide, tmp_path, files, directory, data_dir, warned_of):
+    if warned_of and not any(name.startswith(f"{data_dir}/identity") for name in files.split()):  # it would be empty
+        with pytest.raises(RewindError, match=f"`--data-dir {tmp_path / warned_of}`.*To start empty"):
+            decide(files, directory)
+        return
     location = decide(files, directory)
     assert location.data_dir == Path(data_dir)
     commands = [warning.split("`")[1] for warning in location.warnings]

@@ -38,7 +38,7 @@ def ignore_deleted_checkpoints(patch):
 @pytest.mark.parametrize(
     ("remove_safeguard", "pair", "first_seed", "symptom"),
     [
-        (forget_previous_token, ("backup", "change_vault"), 86, "backup failed: in vault main: Another server"),
+        (forget_previous_token, ("backup", "change_vault"), 67, "backup failed: in vault main: Another server"),
         (claim_without_lock, ("new_vault", "new_vault"), 4, "Another server"),
         (ignore_deleted_checkpoints, ("purge", "restore"), 4, "this server could not be used"),
     ],

@@ -355,7 +355,11 @@ class FakeServer(SmallWorld):
         """Adds a vault and waits until archiving works."""
         said = self.ask(SYSTEM.table("vaults").insert({"name": name, "url": self.url(name), **fields}))
         assert said["inserted"] == 1, said
-        self.until(lambda: self.vault(name)["state"] == "ok")
+        self.until(lambda: self.is_archiving(name))
+
+    def is_archiving(self, name: str = "main") -> bool:
+        """This server has only the backup service, so it takes no base backup by itself."""
+        return self.vault(name)["state"] in ("ok", "awaiting backup")
 
     def vault(self, name: str = "main") -> Any:
         return self.ask(SYSTEM.table("vaults").filter({"name": name}).nth(0))

@@ -5,9 +5,10 @@ from dataclasses import replace
 import pytest
 
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access
-from rewinddb.backup.service.declared.entries import declaration_warnings
+from rewinddb.backup.service.declared.entries import check_declared_keys, declaration_warnings
 from rewinddb.backup.vaults.format.access import VaultAccess
 from rewinddb.conf.settings import Bootstrap, load
+from rewinddb.model.errors import BadSetting
 
 URL = "file:///vault"
 
@@ -47,4 +48,9 @@ def test_default_that_this_machine_lacks_is_a_warning(declared, missing):
 )
 def test_check_names_lines_without_effect(entry, bootstrap, named):
     settings = load(None, {"bootstrap": bootstrap, "backup.vaults": [{"name": "main", "url": URL, **entry}]})
-    assert all(name in text for name, text in zip(named, declaration_warnings(settings), strict=True))
+    found = list(declaration_warnings(settings))
+    try:
+        check_declared_keys(settings)
+    except BadSetting as refusal:
+        found.append(refusal.message)
+    assert all(name in text for name, text in zip(named, found, strict=True))

@@ -56,7 +56,7 @@ def test_vault_that_lacks_released_log_needs_a_new_backup(backed):
     assert world.do("backups", table="test.t")["state"] == "successful"
     assert world.vault()["state"] == BROKEN, "an image of one table is no image of all"
     assert world.do("backups")["state"] == "successful"
-    world.until(lambda: alarms(world) == {} and world.vault()["state"] == "ok")
+    world.until(lambda: alarms(world) == {} and world.is_archiving())
 
 
 @pytest.mark.slow

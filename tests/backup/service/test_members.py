@@ -71,7 +71,7 @@ def test_next_leader_takes_over_the_vault_at_once(members):
     beta.ask(r.table("t").insert({"id": 5}))
     for _ in range(300):
         beta.turn()
-    assert beta.vault()["gap"] == 0 and beta.vault()["state"] == "ok"
+    assert beta.vault()["gap"] == 0 and beta.is_archiving()
     assert alpha.launcher.of("ship")[0].is_killed
     row = beta.do("backups")
     assert (row["server"], row["rows"]) == ("alpha", 6)

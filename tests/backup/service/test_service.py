@@ -321,7 +321,7 @@ def test_stepping_down_stops_the_workers(filled):
     assert world.service.archiver.statuses == {}
     world.log.can_serve = True
     world.until(lambda: len(world.launcher.of("ship")) == 2)
-    world.until(lambda: world.vault()["state"] == "ok")
+    world.until(lambda: world.is_archiving())
 
 
 def test_shutdown_stops_the_workers(filled, caplog):

@@ -272,7 +272,7 @@ def test_vault_update_keeps_the_state_of_its_location(world):
     assert world.ask(table.update({"level": 5, "name": "near"}))["replaced"] == 1
     [after] = world.stored("vaults").values()
     assert {**after, "level": 2, "name": "main"} == before
-    world.until(lambda: world.vault("near")["state"] == "ok")
+    world.until(lambda: world.is_archiving("near"))
     world.now_ms += 5000
     moved_ms = world.now_ms
     assert world.ask(SYSTEM.table("vaults").update({"url": world.url("elsewhere")}))["replaced"] == 1
@@ -280,7 +280,7 @@ def test_vault_update_keeps_the_state_of_its_location(world):
     assert (moved["claimed"], moved["label"], moved["retention"]) == (False, None, {"keep_images": 3})
     assert moved["since_index"] > before["since_index"]
     assert before["added"]["epoch_time"] < moved_ms / 1000 <= moved["added"]["epoch_time"]
-    world.until(lambda: world.vault("near")["state"] == "ok")
+    world.until(lambda: world.is_archiving("near"))
     shown = world.vault("near")
     assert not {"claimed", "label", "since_index", "noted_index"} & set(shown)
     assert world.ask(SYSTEM.table("vaults").delete())["deleted"] == 1

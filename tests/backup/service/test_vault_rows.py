@@ -80,10 +80,10 @@ def test_same_location_by_another_url_is_detected_by_its_label(world, monkeypatc
     assert "`main`" in world.vault("other")["error"]
     world.ask(r.table_create("t"))
     world.shipped()
-    assert world.vault()["state"] == "ok"
+    assert world.is_archiving()
     assert len(OfflineVault(world.url("main")).names("writers")) == 1
     world = world.again()
-    world.until(lambda: world.vault("other")["state"] == "refused" and world.vault()["state"] == "ok")
+    world.until(lambda: world.vault("other")["state"] == "refused" and world.is_archiving())
 
 
 @pytest.mark.slow
@@ -115,12 +115,12 @@ def test_row_of_an_earlier_version_works_and_can_be_updated(world, monkeypatch):
     [(key, document)] = world.stored("vaults").items()
     document = {name: value for name, value in document.items() if name != "label"}
     world.propose([put_effect("vaults", key, {**document, "url": "file://main"})])
-    world.until(lambda: world.vault()["state"] == "ok" and world.vault()["gap"] == 0)
+    world.until(lambda: world.is_archiving() and world.vault()["gap"] == 0)
     assert not (world.path / "main" / "main").exists()
     said = world.ask(SYSTEM.table("vaults").get(key).update({"level": 3}))
     assert said["replaced"] == 1, said
     assert world.vault()["url"] == world.url("main")
-    world.until(lambda: world.vault()["state"] == "ok")
+    world.until(lambda: world.is_archiving())
 
 
 @pytest.mark.slow

@@ -26,7 +26,12 @@ DISK, MEMORY = Storage(["sda"]), Storage(["/dev/shm"], Lifetime.MEMORY)
 def test_only_lasting_storage_off_the_disk_has_no_warning(vault, data, storage, warning):
     protection = judge_storage("main", vault, data)
     assert protection.storage == storage
-    row = {"name": "main", "storage": protection.storage, "storage_warning": protection.warning}
-    assert [warning in line for line in vault_warnings([row])] == [True] * bool(warning)
-    beside_a_good_one = list(vault_warnings([row, {"name": "far", "storage": "remote", "storage_warning": None}]))
+    row = {"name": "main", "state": "ok", "storage": protection.storage, "storage_warning": protection.warning}
+    assert [warning in line for line in vault_warnings([row])] == [True] * bool(warning) + [False] * bool(
+        protection.warning
+    )
+    assert ("No vault protects" in str(list(vault_warnings([row])))) == bool(protection.warning)
+    beside_a_good_one = list(
+        vault_warnings([row, {"name": "far", "state": "ok", "storage": "remote", "storage_warning": None}])
+    )
     assert beside_a_good_one == [protection.warning] * bool(protection.warning)

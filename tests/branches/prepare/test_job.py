@@ -7,10 +7,12 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
+from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.branches.prepare.job import BranchPreparer, prepare_branch
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import PrepareBranch
 from rewinddb.model.documents import to_datum
+from rewinddb.model.effect import encode
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
 from tests.storage.table_files import traces_of
@@ -61,7 +63,8 @@ def prepare(folder, *queries, credential=None):
 
 def report_of(folder, *queries, credential=None):
     text = json.dumps([[f"mask.py:{at}", build(query)] for at, query in enumerate(queries, 1)])
-    job = PrepareBranch(folder=folder, prepare=text, credential=credential, now_ms=round(1000 * time.time()))
+    accounts = ServerAccounts(encode([], 0), credential)
+    job = PrepareBranch(folder=folder, prepare=text, accounts=accounts, start=None, now_ms=round(1000 * time.time()))
     return to_datum(prepare_branch(job, Pipe()))
 
 
@@ -136,25 +139,26 @@ def test_first_error_aborts_and_names_statement(rows, query, said):
 
 
 @pytest.mark.slow
-def test_write_that_changes_no_row_is_reported(rows):
+def test_write_that_changes_no_row_fails(rows):
     notes = r.table("notes")
     misspelled = r.row.has_fields("e-mail")
-    report = report_of(
+    for query, message in (
+        (USERS.filter(misspelled).update({"email": ""}), "`update` on `test.users` matched no row"),
+        (notes.filter(misspelled).delete(), "`delete` on `test.notes` matched no row"),
+        (USERS.update(lambda row: None), "changed none of the rows that it matched"),
+        (r.expr([USERS.get(1).delete(), notes.filter(misspelled).delete()]), "`test.notes` matched no row"),
+        (r.expr([]).for_each(lambda key: USERS.get(key).delete()), "matched no row"),
+        (USERS.without("email").limit(2), "only reads"),
+    ):
+        with pytest.raises(RewindError, match=message):
+            report_of(rows, query)
+    report_of(
         rows,
-        USERS.filter(misspelled).update({"email": ""}),
-        notes.filter(misspelled).delete(),
-        USERS.update(lambda row: None),
-        USERS.get("nobody").delete(),
-        r.expr([USERS.get(1).delete(), notes.filter(misspelled).delete(), USERS.get(2).update({"n": -1})]),
-        USERS.without("email"),
         r.expr([5, "nobody"]).for_each(lambda key: USERS.get(key).delete()),
-        r.table_create("extra"),
+        r.table_create("empty"),
+        r.table("empty").update({"email": ""}),
+        r.branch(notes.filter(misspelled).is_empty(), {}, notes.filter(misspelled).delete()),
     )
-    assert [len(done.get("warnings", ())) for done in report] == [1, 1, 1, 1, 1, 1, 0, 0]
-    tables = ["users", "notes", "users", "users", "notes"]
-    assert all(f"test.{table}" in done["warnings"][0] for table, done in zip(tables, report, strict=False))
-    assert [done["result"] for done in report[:3]] == [{"replaced": 0}, {"deleted": 0}, {"unchanged": 3000}]
-    assert report[4]["totals"] == {"deleted": 1, "replaced": 1}
     assert ask(rows, USERS.count()) == 2998
 
 
@@ -171,6 +175,8 @@ def test_server_credentials_are_wiped(rows):
 @pytest.mark.slow
 def test_malformed_statement_list_is_rejected(rows):
     for text in ("", "5", "[5]", "[[1, 2]]", '[["a"]]'):
-        job = PrepareBranch(folder=rows, prepare=text, credential=None, now_ms=0)
+        job = PrepareBranch(
+            folder=rows, prepare=text, accounts=ServerAccounts(encode([], 0), None), start=None, now_ms=0
+        )
         with pytest.raises(RewindError, match="`prepare`"):
             prepare_branch(job, Pipe())

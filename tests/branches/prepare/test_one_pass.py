@@ -3,12 +3,14 @@
 import json
 import tempfile
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 from rethinkdb import r
 
+from rewinddb.branches.prepare import audit, job
 from rewinddb.branches.prepare.job import BranchPreparer
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import Statement, plan_steps
@@ -87,8 +89,9 @@ def in_one_pass(rows, queries):
             for query in (r.db_create("test"), r.table_create("t"), TABLE.insert(rows)):
                 OfflineWorld(machine).run(build(query))
         try:
-            for step in steps:
-                preparer.run(step) if isinstance(step, Statement) else preparer.change_tables(step)
+            with patch.object(job, "require_change"), patch.object(audit, "require_change"):  # compare the rest
+                for step in steps:
+                    preparer.run(step) if isinstance(step, Statement) else preparer.change_tables(step)
         except RewindError:
             return None
         with preparer.opened() as machine:

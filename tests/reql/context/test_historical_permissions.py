@@ -97,7 +97,10 @@ def on_table(scope: dict[str, Any], name: str = "t") -> Any:
     ("before", "after", "is_allowed"),
     [
         (NOTHING, NOTHING, False),
-        (NOTHING, [on_table(READ)], True),
+        (NOTHING, [on_table(READ)], False),
+        (NOTHING, [on_table({**READ, "history": True})], True),
+        ([ON_DB], [on_table(READ), DB.grant("ann", DENY)], True),
+        ([ON_DB], [on_table(DENY), on_table({"read": None})], False),
         ([on_table(READ)], NOTHING, True),
         ([on_table(READ)], [on_table(DENY)], False),
         ([on_table(READ)], [on_table({"read": None})], False),
@@ -108,7 +111,7 @@ def on_table(scope: dict[str, Any], name: str = "t") -> Any:
         ([on_table(READ)], ["replace", "replace", on_table(DENY)], False),
         ([on_table(READ)], ["replace", on_table(DENY), DROP], False),
         ([on_table(READ)], ["replace", on_table(DENY), DROP, CREATE, on_table(READ)], False),
-        (NOTHING, ["replace", on_table(READ)], True),
+        (NOTHING, ["replace", on_table(READ)], False),
         # dropped: grants on the table do not count, since nobody could see or revoke them
         ([on_table(READ)], [DROP], False),
         ([ON_DB], [DROP], True),
@@ -140,7 +143,8 @@ def on_table(scope: dict[str, Any], name: str = "t") -> Any:
         # another user of the same name
         ([ON_DB], RECREATE_USER, False),
         ([on_table(READ)], [DROP, *RECREATE_USER, CREATE, on_table(READ)], False),
-        ([on_table(DENY)], [DROP, *RECREATE_USER, r.grant("ann", READ)], True),
+        ([on_table(DENY)], [DROP, *RECREATE_USER, r.grant("ann", READ)], False),
+        ([on_table(DENY)], [DROP, *RECREATE_USER, r.grant("ann", {**READ, "history": True})], True),
     ],
 )
 def test_history_requires_current_read_permission(world: UserWorld, before: Any, after: Any, is_allowed: bool) -> None:
@@ -157,7 +161,7 @@ def test_history_requires_current_read_permission(world: UserWorld, before: Any,
 def test_non_historical_access_uses_current_permissions(world: UserWorld) -> None:
     """A historical query may use `r.http` and system tables, which have no history."""
     world.snapshot = ViewData(world.machine.store.view())
-    permissions = HistoricalPermissions(world, "ann", world.snapshot.catalog)
+    permissions = HistoricalPermissions(world, "ann", world.snapshot.catalog, 0)
     for check, grant in (
         (("connect",), r.grant("ann", {"connect": True})),
         (("read", SYSTEM_DB_UUID, system_table_uuid("users")), USERS.grant("ann", READ)),

@@ -29,7 +29,10 @@ class Site:
         self.sent = []
         monkeypatch.setattr(startup, "in_daemon_thread", lambda _, name, call: succeed(self.sent.append(call.args)))
         self.members = FakeCluster(path, monkeypatch, "alpha", "beta")
-        for name, more in (("pager", {}), ("team", {"destructive_queries": True, "critical_only": True})):
+        for name, more in (
+            ("pager", {"destructive_queries": False}),
+            ("team", {"destructive_queries": True, "critical_only": True}),
+        ):
             self.ask(SYSTEM.table("alert_targets").insert({"name": name, "url": "http://example.com", **more}))
         self.members.leader.pass_time(6)
 

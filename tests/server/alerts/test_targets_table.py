@@ -59,7 +59,7 @@ def world():
 def test_rows_and_defaults(world):
     assert world.run(TABLE.insert({"name": "hook", "url": "https://example.com/secret"}))["inserted"] == 1
     assert world.run(TABLE.get("hook")) == {
-        "destructive_queries": False,
+        "destructive_queries": True,
         "name": "hook",
         "kind": "webhook",
         "url": "https://example.com/secret",

@@ -69,10 +69,12 @@ class BranchRules(Machine):
 
     @step(weight=4, when=lambda self: self.branch is not None and self.branch.rows)
     def write_in_branch(self):
-        """Write hooks are off in a branch."""
+        """The write bypasses the hooks, which run in a branch too."""
         name, operation = self.choose(self.branch.rows), self.choose([DELETE, TOGGLE])
         self.log(f"in the branch: {operation.text} in {name}")
-        self.run_in_branch(to_reql(operation, reql_table(name), KEYS))
+        write = to_reql(operation, reql_table(name), KEYS)
+        write.optargs["ignore_write_hook"] = r.expr(True)
+        self.run_in_branch(write)
         rows = {key: operation.apply(key, row) for key, row in self.branch.rows[name].items()}
         self.branch.rows[name] = {key: row for key, row in rows.items() if row is not None}
         self.check_branch()

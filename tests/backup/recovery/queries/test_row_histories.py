@@ -240,7 +240,7 @@ def test_summary_names_origin_and_tables(server, tmp_path):
     assert reported["queries"] == [{"query": "5", **times, **who, "queries": 1, "rows": 10}]
     assert (reported["changes"], reported["more_queries"]) == (10, 0)
     assert reported["tables"] == {
-        "1": {"uuid": "t1", "database_uuid": "d", "name": ["shop", "table1"], "primary_key": "id"}
+        "1": {"uuid": "t1", "database_uuid": "d", "name": ["shop", "table1"], "primary_key": "id", "first_index": 5}
     }
 
 

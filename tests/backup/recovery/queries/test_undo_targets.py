@@ -77,8 +77,8 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         who = {"user": user, "address": "10.0.0.1", "text": "update"}
         return {"query": name, **times, **who, "queries": queries, "rows": rows}
 
-    def table(uuid: str, name: str) -> dict[str, Any]:
-        return {"uuid": uuid, "database_uuid": "d", "name": ["shop", name], "primary_key": "id"}
+    def table(uuid: str, name: str, first: int) -> dict[str, Any]:
+        return {"uuid": uuid, "database_uuid": "d", "name": ["shop", name], "primary_key": "id", "first_index": first}
 
     assert as_json(targets_of(past, "3", "2..7").summary(0)) == {
         **{side: {"rows": 0, "time": None, "until": None, "searched_to": None} for side in ("before", "after")},
@@ -91,7 +91,7 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "divided": [],
         "expired_tables": [],
         "unknown_origin": {},
-        "tables": {"1": table("t1", "orders"), "2": table("t2", "notes")},
+        "tables": {"1": table("t1", "orders", 2), "2": table("t2", "notes", 2)},
         "event": "targets",
         "log_index": 0,
         "changes": 5,

@@ -28,7 +28,7 @@ SCRUBBED = {
 }
 # The manual says that an erasure does not cover error messages.
 COMMON = """id name state percent rows bytes rows_per_s requested requested_by requested_from started finished seconds
-    log_index error dry_run schedule attempt phase tables into warnings opened"""
+    log_index error dry_run schedule attempt phase tables into warnings"""
 HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked

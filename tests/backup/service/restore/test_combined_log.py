@@ -97,7 +97,7 @@ def test_diverged_histories_are_not_mixed(tmp_path, monkeypatch):
     original.stop()
     shutil.copytree(tmp_path / "data", tmp_path / "copy")
     copied = FakeServer(tmp_path, monkeypatch)
-    copied.until(lambda: copied.vault()["state"] == "ok")
+    copied.until(lambda: copied.is_archiving())
     copied.ask(r.table("t").insert([{"id": "of the copy"}]))
     copied.shipped()
     diverged_at = copied.log.applied_index

@@ -54,8 +54,8 @@ def test_skipped_users_are_unaffected(seed, monkeypatch):
     commit(catalog, DropTable(2), successor_effect(catalog, "t2", "t3"), AlterTable(4, {"database": "d0"}))
     copies = [copy_of(n, f"d{rng.randrange(2, 12)}", f"t{n}" if n < 3 else f"new{n}") for n in NUMBERS]
     replaced = {f"t{rng.randrange(3, 12)}": copy.table for copy in rng.sample(copies, 3)}
-    effects, warnings = grant_effects(catalog, copies, replaced)
+    effects = grant_effects(catalog, copies, replaced)
 
     everyone = [(name, user, copies) for name, user in USERS.all(catalog).items()]
     monkeypatch.setattr(grants, "_concerned_users", lambda *_: everyone)
-    assert effects and warnings and grant_effects(catalog, copies, replaced) == (effects, warnings)
+    assert effects and grant_effects(catalog, copies, replaced) == effects

@@ -154,7 +154,7 @@ class Server:
         if isinstance(work, partial) and work.func.__name__ != "publish":  # a check, which waits for nothing
             return execute(work)
         if isinstance(work, partial):  # the publication of the tables
-            return succeed(replace(work.args[0], opened=["ann may read it"]))
+            return succeed(work.args[0])
         self.tasks += 1
         self.work = work
         self.written = getattr(work, "__self__", None)
@@ -370,7 +370,6 @@ def test_progress_and_result(server: Server) -> None:
             "phase": None,
             "rows": 25,
             "bytes": 250,
-            "opened": ["ann may read it"],
         }.items()
     )
 

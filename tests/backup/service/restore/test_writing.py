@@ -203,7 +203,7 @@ class Restoring(TableRestore):
 
     def run(self) -> tuple[int, int]:
         written = self.write()
-        self.opened = self.publish(self._job.row).opened
+        self.publish(self._job.row)
         return written
 
 
@@ -435,7 +435,7 @@ def test_existing_table_is_replaced_only_on_request(data: DirectData) -> None:
     assert data.rows(TableName("shop", "orders")) == some_rows(3000)
     new = data.catalog.databases["shop"].tables["orders"].uuid
     grants = data.catalog.documents("users")["eve"]["permissions"]
-    assert grants["tables"] == {new: {"read": True}}
+    assert grants["tables"] == {new: {"read": False}}, "she could not read the table that the rows come from"
     assert grants["global"] == {"connect": True}
     assert live not in data.catalog.tables_by_uuid
 
@@ -589,7 +589,6 @@ def test_grants_of_dropped_table_are_restored(data: DirectData) -> None:
     restoring = Restoring(data, [target(7, "shop.orders")])
     restoring.run()
     assert [may(data, user, "shop.orders") for user in ("eve", "bob", "kim")] == [["read", "config"], ["config"], []]
-    assert restoring.opened == []
     assert UUID[:-1] + "7" not in data.catalog.documents(DROPPED_GRANTS.name), "the table exists again"
 
 
@@ -618,15 +617,11 @@ def test_denial_applies_when_replacing_namesake(data: DirectData) -> None:
     create(data, "shop.orders")
     for user in ("pat", "kim"):
         grant(data, user, "shop.orders", read=True, write=True)
-    reported = "User `kim` may read shop.orders, but not the older table of that name, where its rows come from."
-    assert put_documents(data, target(7, "shop.orders"), [], QUERY, Job(), Job().row).opened == [
-        reported.replace("kim", "pat"),
-        reported,
-    ]
+    with pytest.raises(BadSetting, match="but not the older table of that name"):
+        put_documents(data, target(7, "shop.orders"), [], QUERY, Job(), Job().row)
     restoring = Restoring(data, [target(7, "shop.orders")], replace=True)
     restoring.run()
-    assert [may(data, user, "shop.orders") for user in ("pat", "kim")] == [["write"], ["read", "write"]]
-    assert restoring.opened == [reported]
+    assert [may(data, user, "shop.orders") for user in ("pat", "kim")] == [["write"], ["write"]]
 
 
 @pytest.mark.slow
@@ -644,24 +639,23 @@ def test_later_denial_applies_to_past_rows(data: DirectData) -> None:
     assert not has_historical_permission(data.catalog, "eve", "read", old)
 
 
-def test_newly_exposed_copy_is_reported(data: DirectData) -> None:
+def test_copy_is_denied_to_whoever_cannot_read_the_original(data: DirectData) -> None:
     data.commit([(int(Kind.CREATE_DATABASE), OLD_DB, "private"), (int(Kind.CREATE_DATABASE), "d2", "open")], "hard")
     put_user(data, "eve", databases={"d2": {"read": True}})
     restoring = Restoring(data, [target(7, "private.orders", "open.orders"), target(9, "private.notes")])
     restoring.run()
-    reported = "User `eve` may read open.orders, but not private.orders, where its rows come from."
-    assert restoring.opened == [reported]
-    assert put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY, Job(), Job().row).opened == [
-        reported
-    ]
+    assert may(data, "eve", "open.orders") == []
+    grant(data, "eve", "open.orders", read=True)
+    with pytest.raises(BadSetting, match=r"`eve` may read open\.orders, but not private\.orders"):
+        put_documents(data, target(7, "private.orders", "open.orders"), [], QUERY, Job(), Job().row)
 
 
-def test_foreign_original_gives_no_warning(data: DirectData) -> None:
+def test_foreign_original_denies_nothing(data: DirectData) -> None:
     """It comes from another cluster's vault."""
     put_user(data, "eve", databases={"d1": {"read": True}})
     restoring = Restoring(data, [target(9, "foreign.notes", "shop.notes")])
     restoring.run()
-    assert may(data, "eve", "shop.notes") == ["read"] and restoring.opened == []
+    assert may(data, "eve", "shop.notes") == ["read"]
 
 
 def test_put_documents(data: DirectData) -> None:

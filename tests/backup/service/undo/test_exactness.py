@@ -208,8 +208,10 @@ def test_into_an_existing_table_keeps_its_grants_and_respects_its_hook(world):
     for dry_run in (True, False):
         assert "`config`" in undo(world, world.wrong, into="test.queue", dry_run=dry_run, asker="anna")
     world.ask(r.table("queue").set_write_hook(None))
+    assert "`bob` may read test.queue" in undo(world, world.wrong, into="test.queue", asker="anna")
+    world.ask(r.table("queue").grant("bob", {"read": False}))
     grants = world.ask(SYSTEM.table("permissions").coerce_to("array"))
-    assert len(undo(world, world.wrong, into="test.queue", asker="anna")["opened"]) == 1
+    assert undo(world, world.wrong, into="test.queue", asker="anna")["state"] == "successful"
     assert world.ask(SYSTEM.table("permissions").coerce_to("array")) == grants
 
 

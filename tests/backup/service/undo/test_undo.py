@@ -163,7 +163,7 @@ def test_into_table_keeps_denials(shop):
     assert "does not have the required `config` permission on test.copy" in undo(
         shop, shop.wrong, into="test.copy", asker="anna"
     )
-    assert undo(shop, shop.wrong, into="test.copy")["opened"] == []
+    assert undo(shop, shop.wrong, into="test.copy")["state"] == "successful"
     assert shop.ask(r.table("copy").count(), "anna") == ROWS
     with pytest.raises(ReqlPermissionError):
         shop.ask(r.table("copy").count(), "bob")
