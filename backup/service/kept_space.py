@@ -93,7 +93,7 @@ class KeptSpace:
         cause = f"disk space is low on {name}" if room_bytes < rest_bytes else f"the history of {name} fills its share"
         newest_first = routine[::-1]
         return [
-            Release(*_key(kept), f"its drop was no accident, and {cause}", is_routine=True)
+            Release(*_key(kept), f"its drop was routine work, and {cause}", is_routine=True)
             for (kept, _), total in zip(newest_first, accumulate(size for _, size in newest_first), strict=True)
             if total > min(room_bytes, rest_bytes)
         ]

@@ -4,7 +4,8 @@ One log entry deletes the findings of a burst, adds them to the history of their
 each is reported once, whichever member leads. A run that goes on keeps its finding, and gets a last report when it has
 ended. The alert is no issue: it has ended when it is created.
 
-A run that repeats a reported one, or that looks like steady traffic, is only logged. Its history is still protected.
+A run that repeats a reported one, or that looks like steady traffic, is only logged, and a quiet finding not even
+that. Their history is still protected.
 """
 
 from __future__ import annotations
@@ -29,7 +30,14 @@ from rewinddb.model.origin import QueryId
 from rewinddb.server.alerts import DESTRUCTIVE_QUERY
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, Alert
 from rewinddb.server.alerts.routine import MAX_SHAPES, SHAPES, ShapeHistory
-from rewinddb.server.data.destructive_queries import DROPPED, FINDINGS, OPEN_RUNS, DestructiveQueries, DestructiveQuery
+from rewinddb.server.data.destructive_queries import (
+    DROPPED,
+    FINDINGS,
+    OPEN_RUNS,
+    QUIET,
+    DestructiveQueries,
+    DestructiveQuery,
+)
 from rewinddb.server.data.protected_history import accident_effects
 from rewinddb.server.data.write_runs import MAX_PAUSE_MS
 from rewinddb.server.host.background_task import document_update_task
@@ -107,18 +115,23 @@ class AccidentReporter:
         if not self._burst:
             self._began_s = now_s
         # Steady traffic never stops growing, and must not delay the reports of others.
-        findings = {key: None if found.is_steady else found for key, found in self._documents.all(FINDINGS).items()}
-        if findings != self._burst:
+        stored = self._documents.all(FINDINGS)
+        findings = {key: None if found.is_steady else found for key, found in stored.items() if not found.is_quiet}
+        if findings != self._burst or not stored:
             self._burst, self._grew_s = findings, now_s
-        if findings and now_s >= min(self._grew_s + QUIET_S, self._began_s + MAX_BURST_S):
-            self._burst = {}
+        if stored and now_s >= min(self._grew_s + QUIET_S, self._began_s + MAX_BURST_S):
+            self._burst, self._grew_s = {}, now_s
             self._reporting.start(self._documents.change, self._report)
 
     def _record(self, findings: Sequence[DestructiveQuery]) -> None:
         catalog = self._documents.catalog()
-        stored, effects = FINDINGS.all(catalog), []
+        effects = []
         for found in findings:
-            is_reported = found.key in self._reported or (found.key in stored and stored[found.key].is_reported)
+            stored = FINDINGS.get(catalog, found.key)
+            if found.is_quiet:  # it must not replace a former leader's finding that awaits its report
+                effects.append(FINDINGS.put(catalog, found.key, stored if stored and not stored.is_quiet else found))
+                continue
+            is_reported = found.key in self._reported or (stored is not None and stored.is_reported)
             effects.append(FINDINGS.put(catalog, found.key, replace(found, is_reported=is_reported)))
             if found.key not in self._own:
                 self._own.append(found.key)
@@ -142,12 +155,13 @@ class AccidentReporter:
             history = shapes.get(shape, ShapeHistory()).including(findings)
             is_new = not history.is_repetition()
             for found in findings:
-                goes_on, is_unusual = found.key in active, found.is_reported or not history.is_routine(found)
-                is_sent = found.is_reported or (is_unusual and is_new and not found.is_steady)
+                goes_on = found.key in active and not found.is_quiet  # a quiet one is recorded again as it grows
+                is_unusual = found.is_reported or not history.is_routine(found)
+                is_sent = found.is_reported or (is_unusual and is_new and not (found.is_steady or found.is_quiet))
                 if is_sent:
                     history = history.reported()
                     reports += self._new_reports(found, goes_on=goes_on)
-                elif is_unusual and not goes_on:
+                elif is_unusual and not (goes_on or found.is_quiet):
                     reports.append(_Report(found, self._describe(self._widened(found), []), is_sent=False))
                 if not goes_on:
                     shapes[shape] = history
@@ -156,9 +170,9 @@ class AccidentReporter:
                 elif is_sent and not found.is_reported:
                     yield FINDINGS.put(catalog, found.key, replace(found, is_reported=True))
         yield from accident_effects(catalog, protected, now_ms)
-        yield from SHAPES.changes(
-            catalog, dict(sorted(shapes.items(), key=lambda item: item[1].newest_ms)[-MAX_SHAPES:])
-        )
+        # A test suite drops thousands of small tables, which must not displace the record of the nightly jobs.
+        ranked = sorted(shapes.items(), key=lambda item: (not item[0].startswith(QUIET), item[1].newest_ms))
+        yield from SHAPES.changes(catalog, dict(ranked[-MAX_SHAPES:]))
         reports.sort(key=lambda report: (report.found.time_ms, report.found.first_index))
         for found, text, _ in reports:
             log.log(logging.INFO if found.is_steady else logging.WARNING, "%s: %s", _event(found), text)

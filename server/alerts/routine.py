@@ -71,7 +71,7 @@ class ShapeHistory(Document, frozen=True, kw_only=True):
         *earlier, newest = self.occasions
         rows = newest.rows if found.action == DROPPED else found.rows
         similar = (
-            rows < UNUSUAL_GROWTH * one.rows
+            rows < UNUSUAL_GROWTH * max(one.rows, 1)
             and newest.drops <= UNUSUAL_GROWTH * one.drops
             and (one.is_emptied or not found.is_emptied)
             for one in earlier

@@ -2,6 +2,8 @@
 
 The leader counts rows as it proposes them, by runs of queries (`write_runs`). A finding is proposed directly after the
 write that makes it true, so a later leader has it too. `server/alerts/accidents` decides which findings are reported.
+
+A finding below the thresholds of reports is *quiet*. Nobody is notified, but its history is protected like any other.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from typing import Final
 from rewinddb.model.catalog import Catalog, KeptTable, Table
 from rewinddb.model.documents import Collection, Document, replace
 from rewinddb.model.effect import DELETE_ROW, Effect
-from rewinddb.model.effect_types import DropDatabase, DropTable, RawEffect
+from rewinddb.model.effect_types import DropDatabase, DropTable, KeepTable, RawEffect
 from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
@@ -31,6 +33,8 @@ DAY_MS: Final = 86_400_000
 DROPPED: Final = "dropped"
 MIN_STORED_ROWS: Final = 100  # of a run of batches in OPEN_RUNS
 PROTECTED_BYTES: Final = 1 << 20  # of new versions; from here or MIN_ROWS on, a running query keeps its history
+MIN_QUIET_ROWS: Final = 100  # from here on, MIN_SHARE of a table is protected
+QUIET: Final = "quiet "  # begins the shape of a quiet finding, so that small work does not make larger work routine
 MAX_RUNS: Final = 1000
 MAX_STATEMENTS: Final = 10_000
 MAX_TOTAL_KEYS: Final = 400_000  # of all runs
@@ -90,6 +94,10 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         return f"{self.query} {self.name}"
 
     @property
+    def is_quiet(self) -> bool:
+        return self.shape.startswith(QUIET)
+
+    @property
     def first_index(self) -> int:
         return QueryId.parse(self.selection or self.query).entry
 
@@ -121,9 +129,10 @@ class _Run(WriteRun):
 
     user: str
     name: str
-    is_worth_keeping: bool
+    is_worth_reporting: bool
     is_destructive: bool = False
     stored_rows: int = 0  # its rows when it was last stored for the next leader
+    quiet_rows: int = 0  # its rows in the newest quiet finding
     recorded: DestructiveQuery | None = None  # the newest finding that was proposed at once
     judged: tuple[int, int, int] = (0, 0, 0)  # its rows, queries and unfinished batches in the newest finding
 
@@ -227,18 +236,19 @@ class DestructiveQueries:
 
     def count_drops(self, query: WritingQuery | None, effects: Sequence[Effect]) -> DestructiveQuery | None:
         """Returns the finding for `record_drop`, if any. A client's change drops at most one table or database."""
-        if not isinstance(query, ClientQuery):
+        catalog, count, is_client = self._rows.catalog, self._rows.count, isinstance(query, ClientQuery)
+        # The server's own jobs drop scratch tables too. Only those that users had, such as a replaced one, are kept.
+        drops = DropTable.among(effects) if is_client else KeepTable.among(effects)
+        tables = [table for one in drops if (table := catalog.tables.get(one.table_id))]
+        if not any(table.indexes or count(table.table_id) for table in tables):
             return None
-        catalog = self._rows.catalog
-        tables = [table for one in DropTable.among(effects) if (table := catalog.tables.get(one.table_id))]
-        if not any(self._is_worth_keeping(table, self._rows.count(table.table_id)) for table in tables):
-            return None
-        is_database = any(map(DropDatabase.includes, effects))
+        is_database = is_client and any(map(DropDatabase.includes, effects))
         name = catalog.databases_by_uuid[tables[0].database].name if is_database else catalog.name_of(tables[0])
-        (user, address), rows = query.client, sum(self._rows.count(table.table_id) for table in tables)
-        return DestructiveQuery(
+        (user, address), text = (query.client, query.text) if isinstance(query, ClientQuery) else (("", ""), "")
+        rows = sum(count(table.table_id) for table in tables)
+        found = DestructiveQuery(
             query="",
-            shape=_shape(user, query.text, name),
+            shape=_shape(user, text, name),
             user=user,
             address=address,
             time_ms=self._now_ms(),
@@ -247,9 +257,11 @@ class DestructiveQueries:
             rows=rows,
             action=DROPPED,
             is_final=True,
-            text=query.text,
+            text=text,
             uuid=str(tables[0].database if is_database else tables[0].uuid),
         )
+        is_reported = is_client and any(self._is_worth_reporting(table, count(table.table_id)) for table in tables)
+        return found if is_reported else _quiet(found)
 
     def record_drop(self, found: DestructiveQuery) -> None:
         """Call once the drop has been proposed."""
@@ -325,7 +337,7 @@ class DestructiveQueries:
             unseen=tally.predecessors,
             user=query.client[0],
             name=self._rows.catalog.name_of(table),
-            is_worth_keeping=self._is_worth_keeping(table, rows),
+            is_worth_reporting=self._is_worth_reporting(table, rows),
         )
         tally.run, tally.fresh, tally.is_batch = run, tally.counts, False
         if not stands_out:
@@ -379,12 +391,15 @@ class DestructiveQueries:
         """Stores a run that has grown for the next leader, and makes a finding of one that has written much."""
         rows, catalog = run.counts.rows, self._rows.catalog
         is_rewriting = run.counts.changed > 0 and run.is_steady
-        run.is_destructive |= run.is_emptied and run.is_worth_keeping
+        run.is_destructive |= run.is_emptied and run.is_worth_reporting
         run.is_destructive |= _is_much(run.loss, run.total_rows) and not is_rewriting
         if rows >= max(MIN_STORED_ROWS, RECORD_GROWTH * run.stored_rows) and run.is_loop and not is_rewriting:
             run.stored_rows = rows
             self.on_protected([OPEN_RUNS.put(catalog, run.key, _finding(run))])
         if not (run.is_destructive or (run.is_steady and _is_much(rows, run.total_rows))):
+            if run.recorded is None and _is_large(run) and rows >= RECORD_GROWTH * run.quiet_rows:
+                run.quiet_rows = rows
+                self._unrecorded[run.key] = _quiet(_finding(run))
             return
         found, before = _finding(run), run.recorded
         has_written = run.judged != (judged := (found.rows, found.queries, run.unfinished))
@@ -402,7 +417,7 @@ class DestructiveQueries:
         elif effects := self.running.wrote(self._rows.catalog, first_index, self._now_ms()):
             self.on_protected(effects)
 
-    def _is_worth_keeping(self, table: Table, rows: int) -> bool:
+    def _is_worth_reporting(self, table: Table, rows: int) -> bool:
         created_ms = record_of(self._rows.catalog, table).created_ms
         is_young = created_ms is not None and self._now_ms() - created_ms < DAY_MS
         return rows >= (MIN_ROWS if is_young else 1)
@@ -430,8 +445,21 @@ def _is_batch(tally: Tally, text: str) -> bool:
 
 
 def _may_begin_run(tally: Tally, text: str) -> bool:
-    """Only emptying a small table is destructive."""
-    return (tally.total_rows >= MIN_ROWS or tally.counts.deleted > 0) and _is_batch(tally, text)
+    """In a tiny table, only deletions and changes of large rows count."""
+    counts = tally.counts
+    is_tiny = tally.total_rows < min(MIN_ROWS, MIN_QUIET_ROWS) and counts.written_bytes < PROTECTED_BYTES
+    return (not is_tiny or counts.deleted > 0) and _is_batch(tally, text)
+
+
+def _is_large(run: WriteRun) -> bool:
+    """Whether a run is protected, even if it is not reported."""
+    counts = run.counts
+    is_share = counts.rows >= max(MIN_QUIET_ROWS * (counts.deleted == 0), MIN_SHARE * run.total_rows, 1)
+    return is_share or counts.rows >= MIN_ROWS or counts.written_bytes >= PROTECTED_BYTES
+
+
+def _quiet(found: DestructiveQuery) -> DestructiveQuery:
+    return replace(found, shape=QUIET + found.shape, text="")
 
 
 def _is_much(rows: int, total_rows: int) -> bool:

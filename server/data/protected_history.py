@@ -4,7 +4,7 @@ A large query writes far more log than the history's share of the disk holds, so
 protection is therefore unbroken from its first megabyte on:
 
     `RunningWrites`        while it runs, and it is not yet known whether it is destructive
-    its finding            from a quarter of the table on, until the report (`destructive_queries`)
+    its finding            once it is large, until that has been judged (`destructive_queries`)
     `accident_effects`     for a day after that, unless it is routine
 
 All three are in the log, so they survive a restart and a change of leader. `backup/service/checkpoints` obeys them.
