@@ -11,7 +11,8 @@ import click
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options, pop_connection_params, table_argument
-from rewinddb.cli.output import EXIT_CODES, Output, format_table, parse_key, print_message, string_key_hint
+from rewinddb.cli.output import EXIT_CODES, Output, format_table, print_message
+from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 
@@ -37,15 +38,21 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
     if not flags["dropped"] and not keys:
         raise click.UsageError("Missing argument 'KEY'. To erase a whole table, drop it and give --dropped.")
     purge |= flags["dropped"]
-    what = {"dropped": True} if flags["dropped"] else {"keys": list(map(parse_key, keys))}
-    request = {"table": table, **what, "copies": not flags["keep_copies"], "purge": purge}
+    request: Row = {"table": table, "copies": not flags["keep_copies"]}
     output = Output(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
 
-        def run(is_dry: bool) -> Row:
-            row = {**request, "dry_run": is_dry}
+        def run(is_dry: bool, **fields: Any) -> Row:
+            row = {**request, "dry_run": is_dry, **fields}
             return client.run_job("erasures", row, "erase", quiet=output.quiet, cancellation_hint=_cancellation_hint)
 
+        def are_known(readings: Sequence[Any]) -> list[bool]:
+            """A key that was erased before counts, so that the same command completes an interrupted job."""
+            found = run(is_dry=True, keys=list(readings))
+            return [count > 0 or at in found["erased_before"] for at, count in enumerate(found["versions"])]
+
+        what = {"dropped": True} if flags["dropped"] else {"keys": resolve_keys(keys, table, are_known)}
+        request |= {**what, "purge": purge}
         if purge and not dry_run and not flags["yes"]:
             _confirm(run(is_dry=True), keys)
         row = run(dry_run)
@@ -122,12 +129,12 @@ def _purge_hint(row: Row) -> str:
 
 def _format_key(row: Row, at: int, key: str) -> str:
     if not row.get("versions"):
-        return "; ".join([f"The key {key} has no current row", *string_key_hint(key)])
+        return f"The key {key} has no current row"
     if count := row["versions"][at]:
         return f"Key {key}: {plural(count, 'version')}{', but no current row' if at in row['not_there'] else ''}"
     if at in row["erased_before"]:
         return f"Key {key}: no versions since it was last erased"
-    return "; ".join([f"Key {key}: no versions", *string_key_hint(key)])
+    return f"Key {key}: no versions"
 
 
 def _remainder_cells(remainder: Row) -> list[str]:

@@ -20,7 +20,10 @@ HIDDEN_KEY: Final = b""  # no row has it; a hidden write is read as a delete of 
 
 
 class KeyDigests(Document, frozen=True, kw_only=True):
-    """A set of primary keys, as keyed hashes. Both fields are in hex, because manifests hold the catalog as JSON."""
+    """A set of primary keys, as keyed hashes. Both fields are in hex, because manifests hold the catalog as JSON.
+
+    An erasure of dropped tables has no digests, and contains every key. Any other has at least one.
+    """
 
     secret: str
     digests: frozenset[str]
@@ -30,7 +33,7 @@ class KeyDigests(Document, frozen=True, kw_only=True):
         return cls(secret=secret, digests=frozenset(keyed_digest(secret, key) for key in keys))
 
     def __contains__(self, key: bytes) -> bool:
-        return keyed_digest(self.secret, key) in self.digests
+        return not self.digests or keyed_digest(self.secret, key) in self.digests
 
 
 class ErasedTable(Document, frozen=True, kw_only=True):
@@ -75,6 +78,11 @@ class Erasure(Document, frozen=True, kw_only=True):
     def hashed_in(self, table_id: int) -> ErasedTable | None:
         return next((table for table in self.hashed if table.table_id == table_id), None)
 
+    def hides_all_of(self, table_id: int) -> bool:
+        """A branch inherits the erasure of a dropped table, but keeps its own table if that still exists there."""
+        table = None if self.keys.digests else self.hashed_in(table_id)
+        return table is not None and not table.is_cleared
+
 
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted
 
@@ -89,12 +97,15 @@ class ErasureList:
     def __init__(self, erasures: Iterable[Erasure]) -> None:
         self._indexes: dict[int, dict[str, dict[str, int]]] = {}  # table ID -> secret -> digest -> log index
         self._last_indexes: dict[int, int] = {}  # by table ID
+        self._whole_indexes: dict[int, int] = {}  # by table ID: the erasure that hides all its rows
         self.erasures = sorted(erasures, key=lambda erasure: erasure.log_index)
         for erasure in self.erasures:
             for table_id, _ in erasure.tables:
                 by_digest = self._indexes.setdefault(table_id, {}).setdefault(erasure.keys.secret, {})
                 by_digest.update(dict.fromkeys(erasure.keys.digests, erasure.log_index))
                 self._last_indexes[table_id] = erasure.log_index
+                if erasure.hides_all_of(table_id):
+                    self._whole_indexes[table_id] = erasure.log_index
         self.last_index = max(self._last_indexes.values(), default=0)
 
     def affects(self, table_id: int, log_index: int) -> bool:
@@ -111,4 +122,5 @@ class ErasureList:
             for secret, by_digest in self._indexes[table_id].items():
                 if log_index < by_digest.get(keyed_digest(secret, key), 0):
                     return True
+            return log_index < self._whole_indexes.get(table_id, 0)
         return False

@@ -55,6 +55,8 @@ class _ErasedLog(TransformedLog):
     def erased_hashes(self, table_id: int, log_index: int) -> Collection[int] | None:
         hashes: set[int] = set()
         for erasure in self._erased.after(table_id, log_index):
+            if erasure.hides_all_of(table_id):
+                return None
             if (hashed := erasure.hashed_in(table_id)) is not None:
                 hashes.update(hashed.key_hashes)
             elif len(keys := self._keys_of(erasure)) == len(erasure.keys.digests):

@@ -31,21 +31,29 @@ def scrub_jobs(
 
     The undos of `purged_table_ids` also lose their query texts and field names, which may hold personal data.
     """
-    named = [(_names(tables), keys) for tables, keys in erasures]
+    named = [(_names(tables), {one.table_id for one in tables}, keys) for tables, keys in erasures]
 
-    def erased_in(tables: Sequence[str]) -> list[KeyDigests]:
-        """`tables` has the names of tables or databases; none stands for all."""
-        return [keys for names, keys in named if not tables or names is None or names & {*tables}]
+    def erased_in(tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[KeyDigests]:
+        """`tables` has the names of tables or databases; none stands for all.
 
-    def is_erased(key: Any, tables: Sequence[str]) -> bool:
+        The erasure of a whole table has every key, so it spares a job that is known to have other `table_ids`.
+        """
+        return [
+            keys
+            for names, ids, keys in named
+            if not tables or names is None or names & {*tables}
+            if keys.digests or not table_ids or not ids.isdisjoint(table_ids)
+        ]
+
+    def is_erased(key: Any, tables: Sequence[str], table_ids: Sequence[int] = ()) -> bool:
         try:
             encoded = primary_key_bytes(key)
         except ReqlError:  # a restore fails on an invalid key, but keeps it
             return False
-        return any(encoded in keys for keys in erased_in(tables))
+        return any(encoded in keys for keys in erased_in(tables, table_ids))
 
-    def scrub_keys(listed: Sequence[Any], tables: Sequence[str]) -> list[Any]:
-        return [ERASED if is_erased(key, tables) else key for key in listed]
+    def scrub_keys(listed: Sequence[Any], tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[Any]:
+        return [ERASED if is_erased(key, tables, table_ids) else key for key in listed]
 
     def shows_erased(sample: FieldSample) -> bool:
         """A conflict with a unique index also shows the key and the indexed value of the row that is in the way."""
@@ -58,11 +66,11 @@ def scrub_jobs(
         new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
         new = replace(new, written_values=[one for one in undo.written_values if not erased_in([one.table])])
         if undo.state not in ACTIVE:
-            done = (
-                None if undo.done is None or is_erased(key_from_bytes(bytes.fromhex(undo.done[1])), ()) else undo.done
-            )
+            done, table_ids = undo.done, () if undo.into else undo.table_ids or ()
+            if done is not None and is_erased(key_from_bytes(bytes.fromhex(done[1])), (), table_ids):
+                done = None
             tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
-            new = replace(new, keys=scrub_keys(undo.keys, tables), done=done)
+            new = replace(new, keys=scrub_keys(undo.keys, tables, table_ids), done=done)
             if undo.value_json and erased_in(tables):  # it may be an erased row's value, and every sample shows it
                 new = replace(new, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
             if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):

@@ -20,15 +20,17 @@ from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.erasure.request import ERASURES
 from rewinddb.backup.service.service import BackupService
+from rewinddb.conf.settings import CONVERTED_DIR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.errors import DiskFull, RewindError
+from rewinddb.model.errors import DiskFull, RewindError, ToolFailed
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.cursor_files import PURGE_GRACE_S, release_for_purge
 from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.data.log_retention import LogRetention
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR, exclusive_bytes
+from rewinddb.server.host.rethinkdb_files import CONVERSION_RECORD, is_rethinkdb_file, rethinkdb_files
 from rewinddb.server.integrity.records import delete_damaged_files
 from rewinddb.storage.layout import UNUSED_PREFIX, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
@@ -106,6 +108,15 @@ class LocalPurge:
             return max(spare_bytes(self._server.directory.path), self._room_bytes)
         except OSError:  # the data directory is gone, and the server about to stop
             return 0
+
+    def rethinkdb_directory(self) -> str:
+        """Returns the directory around a converted one while it has RethinkDB's files, which no purge can rewrite."""
+        path = self._server.directory.path.absolute()
+        try:
+            has_files = path.name == CONVERTED_DIR and any(map(is_rethinkdb_file, rethinkdb_files(path.parent)))
+        except ToolFailed:  # it cannot be listed
+            has_files = (path / CONVERSION_RECORD).exists()
+        return str(path.parent) if has_files else ""
 
     async def run(self) -> None:
         """Purges the data directory. Raises RewindError or OSError."""

@@ -42,6 +42,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
         error: why its last attempt at the erasure `failed_index` failed.
         spare_bytes: the disk space that a purge may use.
         branch_bytes: the size of each branch, including the files that it shares.
+        rethinkdb_directory: see `LocalPurge.rethinkdb_directory`.
     """
 
     erased_index: int = 0
@@ -54,6 +55,7 @@ class MemberState(msgspec.Struct, frozen=True, kw_only=True):
     branches: list[str] = []
     spare_bytes: int | None = None
     branch_bytes: list[int] = []
+    rethinkdb_directory: str = ""
 
     def purge_bytes(self, own_bytes: int) -> int:
         """Estimates the disk space for a purge, given that for the server's own files.
@@ -104,6 +106,7 @@ class MemberErasures:
             branches=self._branches.names(),
             spare_bytes=purge.spare_bytes(),
             branch_bytes=self._branches.sizes(),
+            rethinkdb_directory=purge.rethinkdb_directory(),
         )
 
     def names(self) -> dict[int, str]:

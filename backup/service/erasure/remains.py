@@ -45,6 +45,10 @@ def in_damaged_files(server: str) -> Remainder:
     )
 
 
+def in_rethinkdb_files(server: str, directory: str) -> Remainder:
+    return Remainder(where=f"server {server}", what=f"RethinkDB's files in {directory}", until="you delete them")
+
+
 def in_branch(server: str, name: str) -> Remainder:
     return Remainder(where=f"branch {name} on {server}", what="storage files and log", until="it is dropped")
 

@@ -247,11 +247,17 @@ class ErasureRunner:
         now_ms = self._documents.now_ms()
         yield from remains.on_servers(self._server.settings, now_ms)
         yield from (remains.in_damaged_files(name) for name, storage in self._storage() if storage.finding)
+        yield from (remains.in_rethinkdb_files(*one) for one in self._rethinkdb_directories())
         yield from self._remains_in_branches()
         for vault in self._documents.all(VAULTS).values():
             yield from remains.in_vault(vault, self._backups.inventory.listing(vault), now_ms)
             yield from remains.of_other_clusters(vault, self._others.get(vault.id, ()), is_purge=False)
             yield from remains.in_deleted_objects(vault)
+
+    def _rethinkdb_directories(self) -> list[tuple[str, str]]:
+        """(server, directory) wherever RethinkDB's files remain after a conversion."""
+        states = self._states().items()
+        return [(name, state.rethinkdb_directory) for name, state in states if state and state.rethinkdb_directory]
 
     def _remains_in_branches(self) -> Iterator[Remainder]:
         for server, state in self._states().items():
@@ -289,6 +295,10 @@ class ErasureRunner:
             *problems,
             *(f"Server {name} is unreachable." for name, state in self._states().items() if not state),
             *(f"Server {name} must repair its damaged storage." for name, one in self._storage() if one.is_damaged),
+            *(
+                f"Server {name} still has RethinkDB's files: delete everything in {directory} except `rewinddb/`."
+                for name, directory in self._rethinkdb_directories()
+            ),
         ]
         for vault in self._documents.all(VAULTS).values():
             listing = self._backups.inventory.listing(vault)
