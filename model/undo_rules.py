@@ -359,6 +359,11 @@ class _LaterWrites:
         if change.kind == FieldChangeKind.REPLACED:
             self._replaced.setdefault(path, position)
 
+    def copy(self) -> _LaterWrites:
+        other = _LaterWrites()
+        other.changed, other._within, other._replaced = dict(self.changed), dict(self._within), dict(self._replaced)
+        return other
+
     def touches(self, path: Path) -> bool:
         """Whether the field, or one inside it, was changed."""
         return path in self._within
@@ -390,6 +395,7 @@ class _RowUndo:
         self._later = _LaterWrites()  # other than undos
         self._later_undos = _LaterWrites()  # those that count as later writes for this run
         self._conflicts: dict[Path, FieldConflict] = {}
+        self._conflicts_met = 0  # also counts those that an older run meets again
         self._reverted: list[Reverted] = []
         self._reverted_paths: set[Path] = set()
         self._overwritten = _LaterWrites()  # by this undo, at the positions of the runs that it reverted
@@ -587,7 +593,8 @@ class _RowUndo:
             if path and before is MISSING and is_plain_object(after) and is_plain_object(now):
                 if now and not after:  # nothing is left of an empty object that others have filled
                     self._record_unchanged(path)
-                rest = self._object({}, after, now, path)
+                if (rest := self._without_created_fields(after, now, path)) is None:
+                    return now
                 if rest and not self._fields.is_everything:  # it counts as reverted once an older value replaces it
                     self._held.setdefault(path, []).extend(self._records(path))
                 return rest or self._revert(path, MISSING)
@@ -620,11 +627,30 @@ class _RowUndo:
             if is_same(value, old) or not is_same(value, now):
                 return self._overwrite_field(after, now, path)
         self._note(UnitState.CONFLICT)
+        self._conflicts_met += 1
         before = value_at(self._before, path)
         # Several runs have one conflict, from the value before the oldest to the value after the newest.
         newest = self._conflicts.get(path, FieldConflict(path, before, after, now))
         self._conflicts[path] = newest._replace(before=before)
         return now
+
+    def _without_created_fields(self, after: Any, now: Any, path: Path) -> dict[str, Any] | None:
+        """Reverts an object that the run created. If a field conflicts, it records only that, and returns None.
+
+        The run created {"first": "Ann", "last": "Lee"}, and a later write made it Tom Lee. Removing only the unchanged
+        field would leave {"first": "Tom"}, which nobody has written.
+        """
+        met, reverted, reverted_undos = self._conflicts_met, len(self._reverted), len(self._reverted_undos)
+        held = {one: list(records) for one, records in self._held.items()}
+        saved = held, set(self._reverted_paths), dict(self._units), self._overwritten.copy()
+        rest = self._object({}, after, now, path)
+        if self._conflicts_met == met:
+            return rest
+        del self._reverted[reverted:], self._reverted_undos[reverted_undos:]
+        self._held, self._reverted_paths, self._units, self._overwritten = saved
+        self._in_effect.clear()
+        self._note(UnitState.CONFLICT)
+        return None
 
     def _has_same_items(self, before: Any, after: Any, now: Any, path: Path, later: FieldChange | None) -> bool:
         """Whether these are arrays in which each item to revert is still at its position."""

@@ -253,6 +253,15 @@ def test_an_unrelated_item_that_came_and_went_does_not_prevent_a_merge():
     assert log.undo(1) == [] and log.row == {"t": [1, 2]}
 
 
+@pytest.mark.parametrize("overwrite", ["owner", "owner.name.first"])
+def test_created_object_stays_whole_if_a_field_conflicts(overwrite):
+    ann, tom = ({"team": 1, "name": {"first": first, "last": "Lee"}} for first in ("Ann", "Tom"))
+    log = RowLog({"assignee": "Ann Lee"}, {"owner": ann}, {"owner": tom})
+    for _ in range(2):
+        assert (log.undo(1), log.row) == (["owner.name.first"], {"assignee": "Ann Lee", "owner": tom})
+    assert (log.undo(1, overwrite=[overwrite]), log.row) == ([], {"assignee": "Ann Lee"})
+
+
 def test_overwrite_names_a_field_or_its_parent():
     rows = [{"a": {"b": value, "c": value}, "e": value} for value in (1, 2, 3)]
     assert RowLog(*rows).plan(1, overwrite=["a.b"]).row == text({"a": {"b": 1, "c": 3}, "e": 3})
