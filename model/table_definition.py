@@ -11,7 +11,7 @@ import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypedDict
 
-from msgspec import Struct, field
+from msgspec import Struct, field, msgpack
 from msgspec.structs import replace
 
 from rewinddb.model.catalog import Catalog, Table
@@ -61,7 +61,8 @@ class IndexDefinition(Struct, frozen=True):
         return self.unique is not None and self.unique.state == "ready"
 
     def has_function_of(self, other: IndexDefinition) -> bool:
-        return self.stored == other.stored or encoded_function(self.stored) == encoded_function(other.stored)
+        mine, theirs = (msgpack.encode(one.stored, order="sorted") for one in (self, other))  # Python takes True for 1
+        return mine == theirs or encoded_function(self.stored) == encoded_function(other.stored)
 
 
 class TableDefinition(Struct, frozen=True, kw_only=True):

@@ -120,13 +120,13 @@ class StoredTables:
         return ""
 
 
-def _comparable(definition: TableDefinition) -> object:
-    """Plain values, as from a worker. Every restore pauses the row expiry, so it does not matter whether it runs."""
+def _comparable(definition: TableDefinition) -> bytes:
+    """An encoding, since Python takes `True` for 1. It does not matter whether the row expiry runs."""
     indexes = {
         name: structs.replace(index, expiry=index.expiry and structs.replace(index.expiry, paused=True))
         for name, index in definition.indexes.items()
     }
-    return msgpack.decode(msgpack.encode(structs.replace(definition, indexes=indexes)))
+    return msgpack.encode(structs.replace(definition, indexes=indexes), order="sorted")
 
 
 def _name_filter(job: RestoreJob) -> Callable[[TableName], bool]:
