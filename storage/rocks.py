@@ -496,7 +496,7 @@ class RocksEngine(RocksReader):
         if self._level0_files() < INGEST_FILES and pending_bytes < INGEST_PENDING_BYTES:
             return
         if not self.governor.has_room or self._db.property_int_value(PROPERTIES["background_errors"]):
-            raise NoSpace("the storage engine cannot compact its files", "Check the disk, and free space on it.")
+            raise NoSpace("the storage engine cannot compact its files.", "Check the disk, and free space on it.")
         COMPACTIONS.resume()
         raise Overloaded("the storage engine is behind with its compactions")
 

@@ -12,7 +12,7 @@ from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
 
 pytestmark = pytest.mark.own_vaults
@@ -104,3 +104,27 @@ def test_undo_runs_out_of_room_before_the_server(start, tmp_path):
         wait_until(lambda: not list(disk.visible(server.data_dir).rglob("*.sorted")), "the files are deleted")
         disk.free()
         assert done(conn, "undos", queries=[query])["changed"] == 10
+
+
+@pytest.mark.needs("mounts")
+@pytest.mark.not_deployed("it is about the disk of one server")
+@pytest.mark.parametrize("kind", ["restores", "undos"])
+def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
+    with closing(SmallDisk(tmp_path / "disk", 1000)) as disk:
+        server = start(data_dir=disk.folder / "data", command=disk.server)
+        conn = server.connect()
+        r.table_create("orders").run(conn)
+        for key in range(60):
+            ORDERS.insert({"id": key, "text": b64encode(os.urandom(750_000)).decode()}).run(conn)
+        then = moment(conn)
+        ORDERS.delete().run(conn)
+        restore = {"to": then, "table": "test.orders", "replace": True}
+        request = restore if kind == "restores" else {"query": newest_query(conn)}
+        disk.fill(leave_bytes=175_000_000)
+
+        error = job(conn, kind, **request)[1]
+        assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
+        assert "deleted the local history" not in server.output
+        disk.free()
+        done(conn, kind, **request)
+        assert ORDERS.count().run(conn) == 60

@@ -209,7 +209,15 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         if not request.is_dry_run and not (tables := [table for table in tables if table.table_id not in omitted]):
             return read
         staging = EntryStaging(source)
-        total, chunks = table_chunks(source, scan, tables, request.scratch / "rebuilt", pipe.step, staging.changed)
+        total, chunks = table_chunks(
+            source,
+            scan,
+            tables,
+            request.scratch / "rebuilt",
+            pipe.step,
+            staging.changed,
+            checks_room=not request.is_dry_run,
+        )
         if request.is_dry_run:
             counts = dict.fromkeys(table_ids, 0)
             for chunk in chunks:

@@ -10,7 +10,7 @@ theirs.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from operator import lt
 from pathlib import Path
@@ -25,9 +25,11 @@ from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, check_rows, rebuild
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
-from rewinddb.model.errors import UnfitArchive
+from rewinddb.model.errors import DiskFull, UnfitArchive
+from rewinddb.model.formatting import format_size
 from rewinddb.model.packed_rows import compress_rows, encode_rows
 from rewinddb.model.selection import TableName
+from rewinddb.server.data.disk_space import measure
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
@@ -51,11 +53,13 @@ def table_chunks(
     scratch: Path,
     progress: Progress,
     changed: ChangedKeys | None = None,
+    *,
+    checks_room: bool = False,
 ) -> tuple[int, Iterator[RowChunk]]:
     """Returns the total row count and an iterator over the chunks, table by table.
 
     Any rebuild finishes before this returns. The call and the iterator raise UnfitArchive, VaultUnavailable or
-    DiskFull.
+    DiskFull. With `checks_room`, the call refuses rows that the disk of `scratch` cannot hold together with their log.
     """
     images = {(image.table_id, image.uuid): image for image in source.plan.image.tables}
     untouched = []
@@ -69,19 +73,47 @@ def table_chunks(
     if others:
         total += rebuild(source, scratch, progress, TableSubset(scan, others), changed=changed).rows
 
-    def chunks() -> Iterator[RowChunk]:
-        with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
-            for table, image in untouched:
-                blocks = rows.blocks(image)
-                assert blocks is not None
-                yield from _chunks_from_blocks(scan.table_name(table), table, image, blocks, source.is_own)
+    def rebuilt_chunks() -> Iterator[RowChunk]:
         if others:
             with CheckpointReader(scratch) as rebuilt:
                 for table in others:
                     for block in rebuilt.blocks(table.table_id, block_bytes=CHUNK_BYTES):
                         yield from pack_chunks(table.table_id, zip(block.keys, block.rows, strict=True), CHUNK_BYTES)
 
+    if checks_room:
+        stored_bytes = sum(block.stored_bytes for _, image in untouched for block in image.blocks)
+        _check_room(scratch, stored_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total))
+
+    def chunks() -> Iterator[RowChunk]:
+        with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
+            for table, image in untouched:
+                blocks = rows.blocks(image)
+                assert blocks is not None
+                yield from _chunks_from_blocks(scan.table_name(table), table, image, blocks, source.is_own)
+        yield from rebuilt_chunks()
+
     return total, chunks()
+
+
+def _check_room(scratch: Path, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]) -> None:
+    """Raises DiskFull unless `size` bytes and the rebuilt rows fit twice: into the log, and into storage.
+
+    A restore that fails midway leaves its log, which the history must keep. The files in `scratch` may also have other
+    tables and deleted rows, so if they seem too large, the rows are measured.
+    """
+    space = measure(next(folder for folder in scratch.parents if folder.exists()))
+    if space.fits_scratch(2 * (size + sum(file.stat().st_size for file in scratch.glob("*.sst")))):
+        return
+    rows = 0
+    for chunk in rebuilt:
+        size, rows = size + len(chunk.packed), rows + chunk.rows
+        on_rows(rows)
+    if not space.fits_scratch(2 * size):
+        raise DiskFull(
+            f"The restored rows and their log need about {format_size(2 * size)} of disk space, but the server can "
+            f"spare only {format_size(space.spare_bytes)}.",
+            "Nothing was written. Free some space, enlarge the disk, or restore fewer tables.",
+        )
 
 
 def _chunks_from_blocks(

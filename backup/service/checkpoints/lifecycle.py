@@ -39,6 +39,7 @@ from rewinddb.model.storage_findings import Finding
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.data.destructive_queries import protected_entries
 from rewinddb.server.data.disk_space import Disk, Space
+from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.data.protected_history import PROTECTION_MS
 from rewinddb.server.host.background_task import BackgroundTask, if_unexpected
 from rewinddb.server.host.data_directory import DataDirectory
@@ -221,6 +222,10 @@ class CheckpointManager:
         return min(self._limits.keep_ms, PROTECTION_MS) if self._limits.disk_percent and not self.is_branch else 0
 
     @property
+    def disk_usage(self) -> DiskUsage:
+        return self._disk.usage
+
+    @property
     def share_bytes(self) -> int:
         """The history's share of the disk."""
         return self._share_of(self._disk.for_history())
@@ -305,6 +310,10 @@ class CheckpointManager:
     def has_just_freed_space(self) -> bool:
         """Whether history was deleted within `RECOVERY_S`."""
         return self._clocks.seconds() - self._freed_s < RECOVERY_S
+
+    def postpone(self) -> None:
+        """Takes no checkpoint for the next MIN_INTERVAL_S."""
+        self._taken_s = self._clocks.seconds()
 
     def stop(self) -> None:
         """Called at shutdown. Failures of work in progress are ignored from then on."""

@@ -32,6 +32,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
+from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
 from rewinddb.server.jobs.messages import CommandT, EventT, Progress
@@ -93,6 +94,13 @@ class HistoryReader:
         self._check_time = check_time
         self.is_branch = is_branch
         self.queue = WorkerQueue()
+
+    @property
+    def disk_usage(self) -> DiskUsage:
+        return self._checkpoints.disk_usage
+
+    def postpone_checkpoint(self) -> None:
+        self._checkpoints.postpone()
 
     # -- history queries
 

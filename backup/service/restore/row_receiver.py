@@ -23,11 +23,13 @@ from twisted.python.failure import Failure
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
 from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.restore.job_space import JobSpace
 from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import DiskFull, ReqlError, RewindError
 from rewinddb.model.packed_rows import decode_rows
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import DoneCallback, Fibers
+from rewinddb.reql.context.waiting import pause
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
 from rewinddb.server.jobs.messages import Event, Progress, ResultT
 from rewinddb.server.jobs.queue import Job
@@ -36,6 +38,8 @@ from rewinddb.storage.compactions import Compactions
 
 POSTPONE_AFTER_S: Final = 2.0
 STALL_CHECK_S: Final = 1.0
+ROOM_WAIT_S: Final = 10.0
+ROOM_POLL_S: Final = 0.2
 
 T = TypeVar("T")
 FoundT = TypeVar("FoundT", bound=Event)
@@ -81,7 +85,7 @@ class RowReceiver(Generic[ResultT]):
         self._on_other_event = on_event
         self._on_read = on_read
         self._rows = ChunkQueue(scratch, ports.fibers, self._acknowledge)
-        self.next_chunk = self._rows.next_chunk
+        self._space = JobSpace(scratch)
         self._is_writing = False
         self._found: Deferred[Any] = Deferred()
         self._ended: Deferred[None] = Deferred()
@@ -122,6 +126,31 @@ class RowReceiver(Generic[ResultT]):
         except ReqlError as error:
             raise RewindError(error.message) from error
 
+    def next_chunk(self) -> ReceivedChunk | None:
+        """`ChunkQueue.next_chunk`, but raises DiskFull if writing the rows would cost history."""
+        chunk = self._rows.next_chunk()
+        if chunk is not None and not self._job.row.dry_run:
+            self._wait_for_room(chunk)
+        return chunk
+
+    def _wait_for_room(self, chunk: ReceivedChunk) -> None:
+        """A compaction takes space until it has ended, so only a shortage that lasts fails the job."""
+        ports, size = self._ports, len(chunk.packed) or chunk.row_bytes
+        until_s = ports.launcher.seconds() + ROOM_WAIT_S
+        while True:
+            try:
+                self._space.take(size, ports.history.disk_usage, is_packed=bool(chunk.packed))
+                break
+            except DiskFull:
+                if ports.launcher.seconds() >= until_s:
+                    raise
+            ports.compactions.resume()
+            self._job.check_cancelled()
+            pause(ports.fibers, ROOM_POLL_S)
+        if self._space.is_tight:
+            ports.compactions.resume()  # postponed ones add up to one that may not fit
+            ports.history.postpone_checkpoint()  # it would keep the files that they replace
+
     async def result(self) -> ResultT:
         """Waits for the worker's result. Raises WorkerFailed."""
         await self._ended
@@ -131,6 +160,7 @@ class RowReceiver(Generic[ResultT]):
 
     async def close(self) -> None:
         """Kills the worker if it is still running and waits for it, after which the scratch directory is unused."""
+        self._space.close()
         if not self._ended.called:
             self._worker.kill("Its result is no longer needed.")
         await self._ended
