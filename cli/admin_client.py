@@ -29,6 +29,7 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
 from rewinddb.model.errors import RewindError, ToolFailed
+from rewinddb.model.selectors import without_unused_selectors
 from rewinddb.model.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
@@ -165,7 +166,7 @@ class AdminClient:
             announcement: returns, for each row that is polled, the lines to print at once.
         """
         job_id = str(uuid4())
-        self.insert(table, {**request, "id": job_id})
+        self.insert(table, {**without_unused_selectors(table, request), "id": job_id})
         try:
             row = self._wait_for_job(table, job_id, title, quiet, announcement)
         except KeyboardInterrupt:

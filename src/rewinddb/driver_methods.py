@@ -27,6 +27,7 @@ from rethinkdb.handshake import HandshakeV1_0
 __all__ = ["extend"]
 
 _SYSTEM = "rethinkdb"
+_SELECTORS = ("databases", "database", "tables", "table", "keys", "key", "user", "address", "only_fields")
 
 
 def _insert(table: str, row: Any) -> Any:
@@ -43,6 +44,11 @@ def _inserted_row(inserted: Any) -> Any:
 def _without_none(fields: dict[str, Any]) -> dict[str, Any]:
     """Drops fields that are None, and strips the trailing underscore from names such as `as_`."""
     return {name.removesuffix("_"): value for name, value in fields.items() if value is not None}
+
+
+def _repair_row(fields: dict[str, Any]) -> dict[str, Any]:
+    """Like `_without_none`, but keeps a selector that is None, which the server refuses."""
+    return _without_none(fields) | {name: None for name in _SELECTORS if fields.get(name, True) is None}
 
 
 def _database_name(database: Any) -> Any:
@@ -130,7 +136,7 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
         to: The recovery target: "latest", "index:N", a time or "image:NAME". Defaults to the newest backup.
         fields: Other fields of the `restores` table, such as vault, as_ and key.
     """
-    request = _without_none({"to": to, "wait": wait, **fields})
+    request = _repair_row({"to": to, "wait": wait, **fields})
 
     def restore(database: Any) -> Any:
         row = r.expr(request).merge({"databases": [database]})
@@ -141,7 +147,7 @@ def _restore_database(self: Any, to: Any = None, wait: bool = True, **fields: An
 
 def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) -> Any:
     """Restores an existing table, like a database. To restore a dropped table, go through its database."""
-    request = _without_none({"to": to, "wait": wait, **fields})
+    request = _repair_row({"to": to, "wait": wait, **fields})
 
     def restore(table: Any) -> Any:
         row = r.expr(request).merge({"tables": [table]})
@@ -152,7 +158,7 @@ def _restore_table(self: Any, to: Any = None, wait: bool = True, **fields: Any) 
 
 def _restore_all(to: Any = "latest", wait: bool = True, **fields: Any) -> Any:
     """Restores everything in a vault, to the latest state or to the recovery target `to`."""
-    return _insert("restores", _without_none({"to": to, "wait": wait, **fields}))
+    return _insert("restores", _repair_row({"to": to, "wait": wait, **fields}))
 
 
 def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
@@ -160,7 +166,7 @@ def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
 
     fields: those of the table `undos`, such as dry_run, into, overwrite, delta, table, keys.
     """
-    return _insert("undos", _without_none({"queries": list(queries), "wait": wait, **fields}))
+    return _insert("undos", _repair_row({"queries": list(queries), "wait": wait, **fields}))
 
 
 def _branches() -> Any:

@@ -6,6 +6,7 @@ remains if it fails, and so do the rows of an undo. What remains must fit above 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
@@ -26,7 +27,7 @@ def missing_bytes(space: Space, usage: DiskUsage, size: int, written: int, freed
     `freed` is what the disk regains if the job fails now.
     """
     levels, total = space.levels, written + size
-    if not space.disk_bytes or total <= SMALL_BYTES:
+    if not space.disk_bytes:
         return 0
     if space.free_bytes + COPIES * written < levels.nearly_full and total <= space.free_bytes // SMALL_JOB_DIVISOR:
         return 0  # no history was left to lose
@@ -39,19 +40,23 @@ def missing_bytes(space: Space, usage: DiskUsage, size: int, written: int, freed
 class JobSpace:
     """The disk space of the rows that one job writes. `scratch` is its own directory."""
 
-    def __init__(self, scratch: Path) -> None:
+    def __init__(self, scratch: Path, usage: Callable[[], DiskUsage]) -> None:
+        self._usage = usage
         self._scratch = scratch
         self.is_tight = False  # its rows are no longer small beside the free space
         self._written = 0
         self._first_free_bytes = 0
         self._claim: Claim | None = None
 
-    def take(self, size: int, usage: DiskUsage, *, is_packed: bool) -> None:
+    def take(self, size: int, *, is_packed: bool) -> None:
         """Call before writing this many bytes of rows. Raises DiskFull or OSError.
 
         Packed rows go into scratch tables, which a failure drops. Only their log stays, which has exactly their size.
         """
-        space, written = measure(self._scratch.parent), self._written
+        if self._written + size <= SMALL_BYTES:
+            self._written += size
+            return
+        space, usage, written = measure(self._scratch.parent), self._usage(), self._written
         self._first_free_bytes = self._first_free_bytes or space.free_bytes
         self.is_tight = written > max(SMALL_BYTES, space.free_bytes // SMALL_JOB_DIVISOR)
         freed = min(written, max(0, self._first_free_bytes - space.free_bytes - written)) if is_packed else 0
@@ -65,10 +70,9 @@ class JobSpace:
                 f"Free {format_size(space.levels.warning)} plus twice the size of the rows, or enlarge the disk.",
             )
         self._written += size
-        if self._written > SMALL_BYTES:
-            self._claim = self._claim or Claim(self._scratch.parent)
-            # The kept tables of routine drops go first, which a disk that seems to have room would prevent.
-            self._claim.resize(0 if usage.routine_bytes else min(COPIES * self._written, space.levels.warning))
+        self._claim = self._claim or Claim(self._scratch.parent)
+        # The kept tables of routine drops go first, which a disk that seems to have room would prevent.
+        self._claim.resize(0 if usage.routine_bytes else min(COPIES * self._written, space.levels.warning))
 
     def close(self) -> None:
         if self._claim is not None:

@@ -85,7 +85,7 @@ class RowReceiver(Generic[ResultT]):
         self._on_other_event = on_event
         self._on_read = on_read
         self._rows = ChunkQueue(scratch, ports.fibers, self._acknowledge)
-        self._space = JobSpace(scratch)
+        self._space = JobSpace(scratch, lambda: ports.history.disk_usage)
         self._is_writing = False
         self._found: Deferred[Any] = Deferred()
         self._ended: Deferred[None] = Deferred()
@@ -139,7 +139,7 @@ class RowReceiver(Generic[ResultT]):
         until_s = ports.launcher.seconds() + ROOM_WAIT_S
         while True:
             try:
-                self._space.take(size, ports.history.disk_usage, is_packed=bool(chunk.packed))
+                self._space.take(size, is_packed=bool(chunk.packed))
                 break
             except DiskFull:
                 if ports.launcher.seconds() >= until_s:

@@ -1,0 +1,45 @@
+"""A repair changes what was selected: an empty selector is not everything, and a changed definition is a change."""
+
+import pytest
+from rethinkdb import ast, r
+
+from rewinddb import driver_methods
+from tests.backup.service.fake_server import SYSTEM
+
+TABLE = r.table("t")
+
+
+@pytest.mark.parametrize(
+    ("kind", "selection"),
+    [
+        ("restores", {"tables": []}),
+        ("restores", {"databases": [], "table": "test.t"}),
+        ("restores", {"table": None}),
+        ("restores", {"table": "test.t", "key": None}),
+        ("undos", {"tables": []}),
+        ("undos", {"keys": None}),
+        ("undos", {"address": ""}),
+        ("undos", {"only_fields": None}),
+    ],
+)
+def test_empty_selector_is_refused(world, kind, selection):
+    request = {"to": "latest", "replace": True} if kind == "restores" else {"query": 5}
+    row = driver_methods._repair_row(request | selection)
+    assert "is empty" in world.ask(SYSTEM.table(kind).insert(row))["first_error"]
+    assert world.ask(SYSTEM.table(kind).is_empty())
+
+
+def test_index_on_true_is_not_one_on_1(world, monkeypatch):
+    def create_index(value):
+        monkeypatch.setattr(ast.Func, "nextVarId", 1)
+        world.ask(TABLE.index_create("active", lambda row: row["active"].eq(value)))
+        world.ask(TABLE.index_wait())
+
+    world.ask(r.table_create("t"))
+    world.ask(TABLE.insert({"id": 1, "active": True}))
+    create_index(value=True)
+    target = f"index:{world.machine.applied_index}"
+    world.ask(TABLE.index_drop("active"))
+    create_index(1)
+    assert "unchanged" not in world.do("restores", table="test.t", to=target, replace=True)
+    assert world.ask(TABLE.get_all(r.expr(val=True), index="active").count()) == 1
