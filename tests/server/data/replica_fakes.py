@@ -1,5 +1,8 @@
 """A replica whose log advances only under the test's control, which exposes each wait."""
 
+from collections import defaultdict
+from types import SimpleNamespace
+
 from greenlet import getcurrent, greenlet
 
 from rewinddb.model.catalog import Catalog, Table
@@ -76,6 +79,7 @@ class NoRows:
 
 class FakePendingWrites:
     def __init__(self):
+        self.catalog = SimpleNamespace(tables=defaultdict(lambda: SimpleNamespace(write_hook=None)))
         self.staged = []
         self.batched = {}
         self.dropped = set()
