@@ -20,6 +20,8 @@ from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
 
+from msgspec import msgpack
+
 from rewinddb.backup.service.restore.grants import TableCopy, grant_effects, refuse_exposure
 from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
@@ -358,8 +360,25 @@ def constraint_warnings(catalog: Catalog, targets: Iterable[TableToRestore], are
             yield expiring_notice(str(target.name))
         if not are_keys and (lifted := present.lifted_by(restored)):
             yield lifted_notice(str(target.name), lifted)
+        if not are_keys and table is not None and (changes := list(_definition_changes(present, restored))):
+            yield f"Restoring {target.name} {', '.join(changes)}."
         if not are_keys and restored.expiry_index is not None:
             yield paused_notice(str(target.name))
+
+
+def _definition_changes(present: TableDefinition, restored: TableDefinition) -> Iterator[str]:
+    """Names what a restore does to indexes and the write hook, and the constraints that it adds."""
+    for name in sorted({*present.indexes, *restored.indexes}):
+        old, new = present.indexes.get(name), restored.indexes.get(name)
+        if old is None or new is None:
+            yield f"{'adds' if old is None else 'removes'} the index `{name}`"
+        elif not old.has_function_of(new):
+            yield f"redefines the index `{name}`"
+    old_hook, new_hook = (msgpack.encode(one.write_hook, order="sorted") for one in (present, restored))
+    if old_hook != new_hook:
+        verb = "adds" if present.write_hook is None else "removes" if restored.write_hook is None else "replaces"
+        yield f"{verb} the write hook"
+    yield from (f"adds {constraint}" for constraint in restored.lifted_by(present))
 
 
 def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]]) -> None:

@@ -25,6 +25,7 @@ from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
+from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.backup.service.table_successors import readable_uuids, successors, uuids_named
@@ -251,6 +252,14 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     for name in map(parse_name, row.tables):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
+        if name.table is not None and (named := find_table(catalog, name)) is not None:
+            meant = [current_table(catalog, one) for one in tables.values() if one.name == name]
+            is_written = any(current_table(catalog, one) is named for one in tables.values())
+            if not is_written and (renamed := sorted({catalog.name_of(one) for one in meant if one})):
+                raise BadSetting(
+                    f"The queries wrote to the table that is now {', '.join(renamed)}. {name} is another table.",
+                    f"Name {renamed[0]} to revert the writes there.",
+                )
     if not found.queries and not found.unknown_origin and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
         raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
     if row.narrows_queries and not tables:
@@ -292,12 +301,22 @@ def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, unknown_origi
     yield from map(_divided_warning, found.divided)
     if not row.tables:
         yield from _database_warnings(found.tables.values())
+    yield from sorted(set(_renaming_warnings(found.tables.values(), catalog))) if row.into is None else ()
     if unknown_origin:
         yield _unknown_origin_warning(unknown_origin)
     if found.is_widened:
         yield WIDENED_WARNING
     yield from _expiry_warnings(row, found, catalog)
     yield from unselected_warnings(found, catalog)
+
+
+def _renaming_warnings(tables: Iterable[WrittenTable], catalog: Catalog) -> Iterator[str]:
+    """An undo follows a table, whereas the text of a query has the name that the table had then."""
+    for written in tables:
+        if (table := current_table(catalog, written)) and (name := catalog.name_of(table)) != str(written.name):
+            is_taken = find_table(catalog, written.name) is not None
+            other = f" It does not repair the table that is called {written.name} now." if is_taken else ""
+            yield f"The undo writes to {name}, which the queries knew as {written.name}.{other}"
 
 
 def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[str]:

@@ -43,3 +43,30 @@ def test_index_on_true_is_not_one_on_1(world, monkeypatch):
     create_index(1)
     assert "unchanged" not in world.do("restores", table="test.t", to=target, replace=True)
     assert world.ask(TABLE.get_all(r.expr(val=True), index="active").count()) == 1
+
+
+def test_restore_names_each_change_of_the_definition(world):
+    world.ask(r.table_create("t"))
+    for name in ("kept", "dropped"):
+        world.ask(TABLE.index_create(name))
+    world.ask(TABLE.index_wait())
+    target = f"index:{world.machine.applied_index}"
+    world.ask(TABLE.index_drop("dropped"))
+    world.ask(TABLE.index_create("later"))
+    world.ask(TABLE.set_write_hook(lambda context, old, new: new))
+    for is_dry_run in (True, False):
+        assert world.do("restores", table="test.t", to=target, replace=True, dry_run=is_dry_run)["warnings"] == [
+            "Restoring test.t adds the index `dropped`, removes the index `later`, removes the write hook."
+        ]
+
+
+def test_undo_does_not_take_a_retired_table_for_its_namesake(world):
+    world.ask(r.table_create("t"))
+    world.ask(TABLE.insert({"id": 1}))
+    query = world.machine.applied_index
+    world.ask(TABLE.config().update({"name": "old"}))
+    world.ask(r.table_create("t"))
+    assert "is another table" in world.do("undos", query=query, table="test.t")
+    assert world.rows("old") == [{"id": 1}]
+    [warning] = world.do("undos", query=query)["warnings"]
+    assert "writes to test.old" in warning and "does not repair" in warning and world.rows("old") == []
