@@ -49,10 +49,6 @@ class UserGrants(Document, frozen=True, kw_only=True, omit_defaults=True):
         """Whether the permission is explicitly denied on the table or its database."""
         return self._setting(permission, database, table) is False
 
-    def denies_anywhere(self, permission: str) -> bool:
-        scopes = (self.global_scope, *self.databases.values(), *self.tables.values())
-        return any(scope.get(permission) is False for scope in scopes)
-
     def scope_at(self, target: Target) -> Scope:
         if not target:
             return self.global_scope
