@@ -35,6 +35,7 @@ from rewinddb.cli.options import (
     table_argument,
 )
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar, format_missing_keys, format_rate, parse_key
+from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import (
     OpenedVault,
     VaultArguments,
@@ -48,6 +49,7 @@ from rewinddb.cli.writes import list_drops
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size, format_time, plural
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import Renames, Selection, parse_name
 from rewinddb.model.table_definition import paused_notices
 
@@ -130,7 +132,7 @@ def restore_point_in_time(
         if flags["into_password_file"] or flags["into_tls_ca"]:
             raise BadSetting("--into-password-file and --into-tls-ca need --into.")
         request |= without_none({"image": image or None, "history": history or None})
-        _restore_into_server(output, vault_args, server, request)
+        _restore_into_server(output, vault_args, server, request, typed_keys=flags["keys"])
 
 
 @click.command("undrop", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -170,7 +172,12 @@ def _parse_renames(texts: Sequence[str], selected: Sequence[str]) -> dict[str, s
 
 
 def _restore_into_server(
-    output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, notices: Sequence[str] = ()
+    output: Output,
+    vault_args: VaultArguments,
+    server: ConnectionParams,
+    request: Row,
+    notices: Sequence[str] = (),
+    typed_keys: Sequence[str] = (),
 ) -> NoReturn:
     """Runs a job in the system table `restores`. The server reads the vault, even one given by URL.
 
@@ -179,6 +186,15 @@ def _restore_into_server(
     if vault_args.vault is not None:
         request = {**request, "vault": vault_args.access().as_plain() if vault_args.is_url else vault_args.vault}
     with AdminClient(server) as client:
+
+        def existed(keys: Sequence[Any]) -> list[bool]:
+            preview = {**request, "keys": list(keys), "dry_run": True}
+            missing = client.run_job("restores", preview, "keys", quiet=output.quiet).get("not_there", ())
+            encoded = set(map(primary_key_bytes, missing))
+            return [primary_key_bytes(key) not in encoded for key in keys]
+
+        if typed_keys:
+            request = {**request, "keys": resolve_keys(typed_keys, "the table at the recovery target", existed)}
         row = client.run_job("restores", request, "restore", quiet=output.quiet)
     for notice in notices:
         output.notice(notice)

@@ -33,8 +33,7 @@ def resolve_keys(typed: Sequence[str], table: str, are_known: Callable[[Sequence
                 )
             if not as_json and not as_string:
                 raise ToolFailed(
-                    f"Nothing was changed, because {table} has no version of the key {text} or {quoted} in the "
-                    "available history.",
+                    f"Nothing was changed, because {table} has no version of the key {text} or {quoted}.",
                     "Check the key and the table.",
                 )
             keys[at] = text if as_string else keys[at]

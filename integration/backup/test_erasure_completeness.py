@@ -37,6 +37,17 @@ def test_typed_key_means_the_reading_that_has_versions(start):
         assert set(TABLE["id"].run(conn)) == {3, "4"}
 
 
+def test_restore_reads_a_typed_key_in_the_same_way(start):
+    server = start()
+    create(conn := server.connect(), "1", 2)
+    restore = "restore", "--to", moment(conn), "-i", "test.t", "-c", f"127.0.0.1:{server.port}"
+    TABLE.delete().run(conn)
+    run_cli(*restore, "--key", "1", "--key", "9", expect=1)
+    assert TABLE.is_empty().run(conn)
+    run_cli(*restore, "--key", "1", "--key", "2")
+    assert set(TABLE["id"].run(conn)) == {"1", 2}
+
+
 def test_dropped_table_stays_erased_if_its_purge_is_cancelled(start, tmp_path):
     conn = start().connect()
     create(conn, "ann@example.com", "bob@example.com")
