@@ -119,6 +119,8 @@ def test_unit_file_command_starts_a_server(start, tmp_path, name):
     folder = tmp_path / "etc/rethinkdb/instances.d"
     folder.mkdir()
     (folder / "main.conf").write_text(moved("bind=all\ndirectory=/var/lib/rethinkdb/main\n", tmp_path))
+    if " serve " in UNITS[name]:  # which, as in RethinkDB, initializes no directory
+        subprocess.run([*COMMAND, "create", "--config-file", folder / "main.conf"], check=True)
     said = start(UNITS[name].replace("%i", "main"))
     port = 28025 if "--port-offset" in UNITS[name] else 28015
     assert f"Listening for client driver connections on port {port}" in said
@@ -139,6 +141,8 @@ def test_cluster_conf_files_form_a_cluster(tmp_path):
         flags = ("--config-file", f"{tmp_path}/{name}.conf", "--secret-file", f"{tmp_path}/secret", "--name", name)
         ports = ("--driver-port", "28015", "--cluster-port", "29015")
         command = (*hosts.machines[name].inside, *COMMAND)
+        if not joined:
+            subprocess.run([*command, "create", "--directory", folder, "--server-name", name], check=True)
         servers[name] = ServerProcess(folder, *flags, *ports, command=command)
 
     try:
