@@ -126,7 +126,9 @@ class ResponseBatch:
         return now_s - self._began_s >= self._limits[2]
 
     def read(self, env: Env, stream: Stream) -> None:
-        self._stream = stream
+        # A scan that was stopped to be divided has only seemed to end. If it then continues here and fills the batch,
+        # a join may still hold rows of the scan's last chunk.
+        self._stream, self._is_read = stream, False
         items, min_rows, now_s = self.items, self._min_rows, self._now_s
         max_rows, max_bytes, max_seconds = self._limits
         step_s = self._began_s if not items else now_s()

@@ -69,12 +69,12 @@ class StoredTable:
         if env.permissions is not None:
             env.permissions.require("read", self.table.database, self.uuid)
         table_id = self.table.table_id
+        if env.world.disk.is_slow:  # first, so that the state has the writes of this row that waited for the same load
+            prefetch_rows(env, self.table, [encoded])
         if env.state is None or not env.read_prepared:
             env.prepare_get(table_id, encoded)
         if env.read_mode == "majority" or env.world.data.catalog.derived(replaced_cluster):
             require_current_rows(env)
-        if env.world.disk.is_slow:
-            prefetch_rows(env, self.table, [encoded])
         self.traffic.read += 1
         env.rows_read += 1
         row: bytes | None = env.data.get(table_id, encoded)
