@@ -64,8 +64,8 @@ def test_backup_drill_restore_and_standby_finish_over_a_slow_link(start, tmp_pat
         options_file.write_text(json.dumps(options | {"endpoint_url": f"http://127.0.0.1:{link.port}"}))
         server = start("--config", str(config))
         load(conn := server.connect(), 100)
-        add_vault(conn, url, options_file=str(options_file))
         with steady_writes(server.connect, EVENTS) as keys, outlasting(LEASE_TIMEOUT_S):
+            add_vault(conn, url, options_file=str(options_file))  # waits for the first backup
             done(conn)
         with outlasting(STALL_TIMEOUT_S):
             run_cli("drill", "-c", f"127.0.0.1:{server.port}")
