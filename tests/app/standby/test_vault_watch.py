@@ -21,6 +21,7 @@ MAX_IDLE_REQUESTS = 45  # a minute
 def bucket(monkeypatch):
     bucket = SimulatedS3()
     monkeypatch.setattr("fsspec.core.url_to_fs", lambda url, **options: (bucket, url.removeprefix("s3://")))
+    monkeypatch.setattr("rewinddb.backup.stores.s3.BoundedS3", lambda fs, root: fs)
     return bucket
 
 
