@@ -69,7 +69,8 @@ def overflow_largest(
         if freed >= total - limit // GUARANTEED_SHARE:
             break
         if freed >= target:  # holders may share memory, so only a new measurement shows whether that was enough
-            if (excess := used_bytes() - limit) <= 0:
+            excess = max(0, used_bytes() - limit)
+            if freed and not excess:  # without any headroom, the next query would be aborted in place of a holder
                 break
             target = freed + excess + limit // HEADROOM_SHARE
         if size := step():
