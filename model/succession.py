@@ -84,11 +84,15 @@ class Claim(Struct, frozen=True):
 
 
 class Replacement(Document, frozen=True, kw_only=True):
-    """The claim of another cluster that has fenced this one, and the ID of the vault in which it was found."""
+    """The claim of another cluster that has fenced this one, and the ID of the vault in which it was found.
+
+    A cluster that was replaced under 0.10.0 or earlier lacks `refuses_reads`, and its rows stay readable as they were.
+    """
 
     number: int
     cluster_id: str
     vault_id: str
+    refuses_reads: bool = False
 
 
 class Succession(Document, frozen=True, kw_only=True):
@@ -126,6 +130,10 @@ class Succession(Document, frozen=True, kw_only=True):
     @property
     def is_current(self) -> bool:
         return self.role == "current"
+
+    @property
+    def refuses_reads(self) -> bool:
+        return self.replaced_by is not None and self.replaced_by.refuses_reads
 
     def is_fenced_by(self, number: int, cluster_id: str) -> bool:
         """Whether the newest claim of its family, which has this number and holder, replaces this cluster."""
@@ -167,9 +175,9 @@ def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
 
 
 def replaced_cluster(catalog: Catalog) -> str:
-    """Returns the ID of the cluster that the catalog records as replaced, or "". Reads check it cheaply."""
+    """Returns the ID of the cluster that refuses reads because it is replaced, or "". Reads check it cheaply."""
     stored = SUCCESSION.get(catalog, KEY)
-    return "" if stored is None or stored.replaced_by is None else stored.cluster_id
+    return stored.cluster_id if stored is not None and stored.refuses_reads else ""
 
 
 class Handover(Document, frozen=True, kw_only=True):

@@ -78,7 +78,7 @@ class Fence:
         """The state that this server obeys, which includes what it has not committed yet."""
         state, seen = self.stored, self._seen
         if seen is not None and state.is_fenced_by(seen.number, seen.cluster_id):
-            newest = max(filter(None, (state.replaced_by, seen)), key=lambda claim: claim.number)
+            newest = max(filter(None, (seen, state.replaced_by)), key=lambda claim: claim.number)
             state = replace(state, replaced_by=newest)
         return replace(state, is_demoted=True) if self._is_demoting else state
 
@@ -121,7 +121,9 @@ class Fence:
         self.claims[vault_id] = claim
         if claim is not None and not claim.problem and self.stored.is_fenced_by(claim.number, claim.cluster_id):
             if self._seen is None or claim.number > self._seen.number:
-                self._seen = Replacement(number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id)
+                self._seen = Replacement(
+                    number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id, refuses_reads=True
+                )
             self.sync()
             self._start_recording()
 
