@@ -80,6 +80,7 @@ def test_unpatched_driver_sends_latin1(server, conn):
     subprocess.run([sys.executable, "-c", program], check=True, cwd="/")
 
 
+@pytest.mark.not_deployed("a server with accounts of its own takes none from a dump")
 def test_dump_keeps_the_password(server, conn, password, tmp_path):
     command(server, "dump", "-f", "all.tar.gz", cwd=tmp_path)
     USERS.get("bob").delete().run(conn)
