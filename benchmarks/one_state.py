@@ -19,6 +19,7 @@ from typing import Any, Final
 import click
 from rethinkdb import r
 
+from benchmarks import app_user
 from benchmarks.closed_loop import encode, run
 from benchmarks.load.generator import background_load, frames
 from benchmarks.scale.serving import Endpoint
@@ -54,6 +55,7 @@ def loaded(directory: Path, source: Path | None, rows: int, readers: int = 0) ->
     flags = ("--readers", str(readers), "--cache-bytes", str(2 << 30))
     with ServerProcess(directory, *flags, cwd=directory.parent, environment=environment) as server:
         with server.connect() as conn:
+            app_user.create(conn)
             r.table_create("docs").run(conn)
             row = {"id": r.row, "due": r.row * 31 % rows, "owner": r.row % (rows // 10), "price": r.row % 100}
             TABLE.insert(r.range(rows).map({**row, "text": "x" * 100})).run(conn)
