@@ -80,6 +80,7 @@ def test_number_of_terms_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 SHARED = [
+    r.expr({}).merge({"n": r.range(40).fold([1], lambda value, _: [value, value])}),
     r.range(40).fold(1, lambda value, _: [value, value]),
     r.range(40).fold({}, lambda value, _: {"a": value, "b": value}),
     r.range(30000).coerce_to("array").do(lambda value: r.range(30000).map(lambda _: value).coerce_to("array")),
