@@ -6,23 +6,24 @@ import sys
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from heapq import merge
 from itertools import groupby, islice
-from operator import itemgetter
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.diff import KEYS_PER_REPORT
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows
 from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
+from rewinddb.backup.recovery.reading.row_versions import REPORTED_ROWS
+from rewinddb.backup.recovery.reading.row_writes import Write, row_writes
 from rewinddb.backup.vaults.format.manifest import TableImage
+from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, TableChanges
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
@@ -79,8 +80,8 @@ def diff_branches(request: DiffBranches, pipe: SimplePipe) -> Differences:
     progress = _RowProgress(pipe.step, sorter, sum(max(was.count, now.count) for _, was, now in scanned))
     for changes, was, now in scanned:
         comparer.compare(changes, was, now, progress.of_scan(_all_keys(was, now)))
-    for table_id, rows in groupby(sorter.rows(progress.report), itemgetter(0)):
-        comparer.compare(*logged[table_id], progress.of_writes(key for _, key, _ in rows))
+    for table_id, rows in groupby(sorter.sorted(progress.report), attrgetter("table_id")):
+        comparer.compare(*logged[table_id], progress.of_writes(key for key, _ in groupby(rows, attrgetter("key"))))
     for changes in tables:  # the stored count includes rows that were erased since
         changes.rows_before = changes.rows_after - changes.inserted + changes.deleted
     changed = sorted((table for table in tables if table.has_changes), key=lambda one: one.after or one.before or "")
@@ -97,10 +98,12 @@ def _sort_written_keys(
     sorter, phases = KeySorter(scratch), PhasedProgress(progress, PHASES)
     done, total = 0, sum(part.last_index - part.after_index for part in writes)
     for part in writes:
-        for _, _, _, payload in local_history(part.log).log.read(part.after_index + 1, part.last_index):
-            for table_id, key, _ in payload_row_changes(payload, table_ids):
-                sorter.add((table_id, key, 0, None, table_id, False))
-            phases("log", done := done + 1, total)
+        entries = local_history(part.log).log.read(part.after_index + 1, part.last_index, only=rows_of(table_ids))
+        for write in row_writes(entries, table_ids):
+            sorter.add(Write(write.table_id, write.key, 0, write.table_id))
+            if not sorter.count % REPORTED_ROWS:
+                phases("log", done + write.log_index - part.after_index, total)
+        phases("log", done := done + part.last_index - part.after_index, total)
     return sorter
 
 
@@ -123,6 +126,6 @@ class _RowProgress:
 
     def of_writes(self, keys: Iterable[bytes]) -> Iterator[bytes]:
         for number, key in enumerate(keys):
-            if not number % KEYS_PER_REPORT:
+            if not number % REPORTED_ROWS:
                 self.report()
             yield key

@@ -87,7 +87,7 @@ class Member(ScriptedHistory):
         targets = {f"index:{index}": index for index in range(first, self.last_index)} | {"latest": self.last_index}
         for target, index in targets.items():
             scan = scan_to_target(planned := source.plan(target).source)
-            found = documents_at(planned, scan, scan.state.catalog.tables[1], [KEY])[KEY]
+            found = dict(documents_at(planned, scan, scan.state.catalog.tables[1], [KEY]))[KEY]
             assert found == self.state(index)[1][1][KEY], target
 
 

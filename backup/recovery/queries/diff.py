@@ -1,20 +1,19 @@
 """Compares two recovery targets: the rows inserted, deleted and changed in each table, with their keys.
 
 States are compared, so a row that was changed and changed back is not counted. The log between the targets supplies the
-keys, and only those are looked up at the first target. Their digests are sorted on disk and compared in batches, so
-memory is bounded whatever changed. The rows of a page are read in a second pass.
+keys, and only those are looked up at the first target. Digests are compared, and the rows of a page are read in a
+second pass.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from hashlib import blake2b
-from itertools import groupby, islice
-from operator import itemgetter
+from itertools import chain
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 from msgspec import UNSET, Struct, UnsetType
@@ -23,37 +22,29 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import History
-from rewinddb.backup.recovery.reading.image_rows import RowReducer
-from rewinddb.backup.recovery.reading.key_sorter import KeySorter, RowWrite
-from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.sources import RestoreSource
+from rewinddb.backup.recovery.reading.row_versions import REPORTED_BYTES, TableFamily, VersionReader
+from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, scan_ahead_for_gaps
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Entries, TransformedLog
-from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import NO_ROWS
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.effect_types import AlterTable, CreateTable, DropTable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.phased_progress import PhasedProgress
 from rewinddb.model.selection import TableName
+from rewinddb.reql.context.historical_permissions import latest_successor
 
-BATCH_KEYS: Final = 20_000  # looked up in the base backup at a time
-SORT_BYTES: Final = 16 << 20
 DIGEST_BYTES: Final = 16
-KEYS_PER_REPORT: Final = 1000
-REPORTED_BYTES: Final = 64 << 10  # of log between two reports; each part that is skipped is reported too
-OLD, NEW = range(2)  # the sides of a `_Pair`
 
 INSERTED: Final = "inserted"
 DELETED: Final = "deleted"
@@ -215,6 +206,11 @@ class _Pair(NamedTuple):
     new: int
     diff: TableDiff
 
+    @property
+    def family(self) -> int:
+        """A new table takes the place of an empty one, because a restore may have filled it before the first target."""
+        return self.old or -self.new
+
 
 def compare(
     history: History,
@@ -242,12 +238,18 @@ def compare(
         raise BadSetting("The second recovery target is before the first.")
     pairs = _pair_tables(before, after, names, access or PastAccess())
     written = {table_id for table_id, log_index in after.last_written.items() if log_index > start.log_index}
-    with TemporaryDirectory(prefix="diff-", dir=scratch) as folder, rejecting_malformed_effects():
-        changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
-        comparison = _Comparison(source, start.log_index, changed, Path(folder), phases)
-        older = comparison.count_changes(page, written)
-        if page.rows:
-            comparison.add_rows()
+    changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
+    span, diffs = source.span(end.log_index), {pair.family: pair.diff for pair in changed}
+    families = {pair.family: TableFamily.of(pair.family, pair.new, end.log_index) for pair in changed if pair.new}
+    for row in VersionReader(span, families, start.log_index + 1, keep=_digest, scratch=scratch, progress=phases):
+        if (was := row.before) != (now := row.last()):
+            diffs[row.family].add(row.key, INSERTED if was is None else DELETED if now is None else CHANGED, page)
+    for table_id, rows in _count_rows(source.span(start.log_index), diffs.keys() - families.keys(), scratch).items():
+        diffs[table_id].deleted = rows
+    if page.rows and (keys := {key for diff in diffs.values() for key, _ in diff.keys}):
+        listed = {number: family for number, family in families.items() if diffs[number].keys}
+        _add_rows(VersionReader(span, listed, start.log_index + 1, keys, scratch=scratch), diffs)
+    older = 0 if span.base.knows_tables else _count_older_tables(span, start.log_index, written)
     found = sorted((one.diff for one in pairs if one.diff.has_changes), key=lambda diff: str(diff.after or diff.before))
     scan_ahead_for_gaps(end.replication_gaps, source.log, end.log_index, end.time_ms)
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
@@ -273,8 +275,13 @@ def _reporting(source: RestoreSource, report: Callable[[int, int], None]) -> Res
 def _pair_tables(
     before: TargetScan, after: TargetScan, names: Collection[TableName], access: PastAccess
 ) -> list[_Pair]:
-    """Pairs the tables of the two states by UUID, except those that the user may not read in one of them."""
+    """Pairs each table with itself or its successor, except those that the user may not read in one of the states."""
     old, new = ({table.uuid: table for table in select_tables(state, ())} for state in (before, after))
+    catalog = after.state.catalog
+    for uuid in sorted(old.keys() - new.keys()):
+        successor = latest_successor(catalog, uuid)
+        if successor in new and successor not in old and new[successor].primary_key == old[uuid].primary_key:
+            old[successor] = old.pop(uuid)
     by_name: dict[TableName, set[str]] = {}
     for state, tables in ((before, old), (after, new)):
         for uuid, table in tables.items():
@@ -285,7 +292,7 @@ def _pair_tables(
     def is_allowed(uuid: str) -> bool:
         sides = ((before, old.get(uuid)), (after, new.get(uuid)))
         return all(
-            access.allows(table.database, uuid, scan.table_name(table), scan.state.log_index)
+            access.allows(table.database, table.uuid, scan.table_name(table), scan.state.log_index)
             for scan, table in sides
             if table
         )
@@ -310,116 +317,33 @@ def _digest(row: bytes) -> bytes:
     return blake2b(row, digest_size=DIGEST_BYTES).digest()
 
 
-class _Comparison:
-    """Fills in the diffs of `pairs`. `source` leads to the second target, past the first at `first_index`."""
-
-    def __init__(
-        self, source: RestoreSource, first_index: int, pairs: Sequence[_Pair], folder: Path, progress: Progress
-    ) -> None:
-        self._progress = progress
-        self._source = source
-        self._first_index = first_index
-        self._pairs = pairs
-        self._folder = folder
-        self._images: dict[int, TableImage] = {image.table_id: image for image in source.plan.image.tables}
-        self._pair_of = {table_id: at for at, pair in enumerate(pairs) for table_id in pair[:2] if table_id}
-
-    def count_changes(self, page: DiffPage, written: Collection[int]) -> int:
-        """Returns the number of tables that changed, but predate the log. `written` has those whose rows did."""
-        sorter = KeySorter(self._folder, SORT_BYTES)
-        older = self._sort_writes(sorter, written)
-        restored = [
-            self._images.get(one) for pair in self._pairs if pair.new and pair.old != pair.new for one in pair[:2]
-        ]
-        listed, logged_count = sum(image.rows for image in restored if image), sorter.count
-
-        def report() -> None:
-            """Listing a key takes about a quarter of the time of comparing its row."""
-            self._progress("rows", sorter.count - logged_count + 4 * sorter.taken, listed + 4 * (listed + logged_count))
-
-        for at, (old, new, diff) in enumerate(self._pairs):
-            if not new:
-                diff.deleted = count_visible(self._source.rows, self._images[old]) if old in self._images else 0
-            elif old != new:  # the log has no deletes for the rows that a restored table lacks
-                for image in filter(None, map(self._images.get, (old, new))):
-                    for key in self._source.rows.keys(image):
-                        sorter.add((at, key, -image.table_id, None, 0, True))
-                        if not sorter.count % KEYS_PER_REPORT:
-                            report()
-        for at, rows in groupby(sorter.rows(report), itemgetter(0)):
-            pair = self._pairs[at]
-            logged = ((key, found) for _, key, writes in rows if (found := _last_writes(pair, writes)) is not None)
-            while batch := dict(islice(logged, BATCH_KEYS)):
-                report()
-                self._count_batch(pair, batch, page)
-        return older
-
-    def _sort_writes(self, sorter: KeySorter, written: Collection[int]) -> int:
-        """Sorts the writes to the tables, with those after the first target marked. Returns as `count_changes`."""
-        plan, pair_of = self._source.plan, self._pair_of
-        entries = _reporting(self._source, partial(self._progress, "writes")).entries(rows_of(pair_of))
-        walk = LogWalk(plan.image, entries, expand_rows=False)
-        known, altered = set(walk.catalog.tables), set(written)
-        position = 0
-        for entry in walk:
-            is_later = entry.log_index > self._first_index
-            known.update(one.table_id for one in CreateTable.among(entry.catalog_effects))
-            for table_id, key, row in row_changes(entry.effects, pair_of):
-                position += 1
-                sorter.add((pair_of[table_id], key, position, row and _digest(row), table_id, is_later))
-            if is_later:
-                altered.update(one.table_id for kind in (AlterTable, DropTable) for one in kind.among(entry.effects))
-        return len(altered - known)
-
-    def _count_batch(self, pair: _Pair, batch: dict[bytes, dict[int, bytes | None]], page: DiffPage) -> None:
-        """Counts the changes of some keys, given the digests that the log has for each side."""
-        if not pair.new:  # a dropped table: corrects the count of its base backup
-            pair.diff.deleted += sum(logged[OLD] is not None for logged in batch.values())
-            pair.diff.deleted -= len(self._find(pair.old, batch, _digest))
-            return
-        old, new = (
-            self._find(table_id, {key for key, logged in batch.items() if side not in logged}, _digest)
-            for side, table_id in enumerate(pair[:2])
-        )
-        for key, logged in batch.items():
-            was, now = logged.get(OLD, old.get(key)), logged.get(NEW, new.get(key))
-            if was != now:
-                pair.diff.add(key, INSERTED if was is None else DELETED if now is None else CHANGED, page)
-
-    def _find(self, table_id: int, keys: Collection[bytes], keep: RowReducer) -> dict[bytes, bytes]:
-        image = self._images.get(table_id)
-        return self._source.rows.find(image, keys, keep) if image is not None and keys else {}
-
-    def add_rows(self) -> None:
-        """Fills in the old and the new row for the keys of the page. Raises BadSetting if they are too large."""
-        spilled = SpilledBytes(self._folder)
-        handles: dict[tuple[int, int], dict[bytes, bytes | None]] = {}  # by side and table
-        for pair in self._pairs:
-            keys = dict.fromkeys(key for key, _ in pair.diff.keys)
-            for side, table_id in enumerate(pair[:2]) if keys else ():
-                handles.setdefault((side, table_id), {}).update(keys | self._find(table_id, keys, spilled.put))
-        table_ids = {table_id for _, table_id in handles}
-        only = rows_of(table_ids, {key for rows in handles.values() for key in rows})
-        for log_index, _, _, payload in self._source.entries(only) if handles else ():
-            for table_id, key, row in row_changes(decode_stored(payload).effects if payload else (), table_ids):
-                for side in (NEW,) if log_index > self._first_index else (OLD, NEW):
-                    if key in (rows := handles.get((side, table_id), {})):
-                        rows[key] = row and spilled.put(row)
-        check_result_size((one for rows in handles.values() for one in rows.values()), "Request a smaller page.")
-        for old, new, diff in self._pairs:
-            for key, _ in diff.keys:
-                was, now = handles[OLD, old][key], handles[NEW, new][key]
-                diff.rows[key] = (was and spilled.get(was), now and spilled.get(now))
+def _count_rows(span: HistorySpan, table_ids: Collection[int], scratch: Path | None) -> Counter[int]:
+    """Returns the number of rows of each table at the end of a span."""
+    counts = Counter(
+        {one.table_id: count_visible(span.rows, one) for one in span.base.tables if one.table_id in table_ids}
+    )
+    for row in VersionReader(span, table_ids, span.base.log_index + 1, keep=_digest, scratch=scratch):
+        counts[row.family] += (row.before is None) - (row.last() is None)
+    return counts
 
 
-def _last_writes(pair: _Pair, writes: Iterable[RowWrite]) -> dict[int, bytes | None] | None:
-    """Returns the digest of a row at each side for which the log has a write, or None if it cannot have changed."""
-    logged: dict[int, bytes | None] = {}
-    may_differ = pair.old != pair.new
-    for _, _, position, digest, table_id, is_later in writes:
-        may_differ = may_differ or is_later
-        if position > 0 and table_id == pair.old and not is_later:
-            logged[OLD] = digest
-        if position > 0 and table_id == pair.new:
-            logged[NEW] = digest
-    return logged if may_differ and (pair.new or logged) else None
+def _add_rows(reader: VersionReader, diffs: Mapping[int, TableDiff]) -> None:
+    """Fills in the old and the new row for the keys of the page. Raises BadSetting if they are too large."""
+    spilled, listed = SpilledBytes(reader.scratch), {(at, key) for at, diff in diffs.items() for key, _ in diff.keys}
+    handles = {
+        row[:2]: [one and spilled.put(one) for one in (row.before, row.last())] for row in reader if row[:2] in listed
+    }
+    check_result_size(chain(*handles.values()), "Request a smaller page.")
+    for (family, key), (was, now) in handles.items():
+        diffs[family].rows[key] = (was and spilled.get(was), now and spilled.get(now))
+
+
+def _count_older_tables(span: HistorySpan, first_index: int, written: Collection[int]) -> int:
+    """Counts the tables that changed after an entry, but predate the log. `written` has those whose rows did."""
+    walk = LogWalk(span.base, span.entries(NO_ROWS), expand_rows=False)
+    known, altered = set(walk.catalog.tables), set(written)
+    for entry in walk:
+        known.update(one.table_id for one in CreateTable.among(entry.catalog_effects))
+        if entry.log_index > first_index:
+            altered.update(one.table_id for kind in (AlterTable, DropTable) for one in kind.among(entry.effects))
+    return len(altered - known)

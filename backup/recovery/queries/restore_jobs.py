@@ -304,7 +304,7 @@ def _documents(
     [table] = tables
     encoded = [primary_key_bytes(key) for key in keys]
     spilled = SpilledBytes(scratch)
-    handles = documents_at(source, scan, table, set(encoded), spilled.put)
+    handles = {key: row and spilled.put(row) for key, row in documents_at(source, scan, table, encoded, scratch)}
     check_result_size(handles.values(), "Restore fewer keys at a time, or the table under another name.")
     rows = {key: handle and spilled.get(handle) for key, handle in handles.items()}
     for key, row in rows.items():

@@ -2,70 +2,54 @@
 
     undo_targets         which writes are targeted, and which rows they touch
     table_replacements   which tables replaced theirs in restores
-    key_sorter           all writes to these rows, by key
-    here                 the rows before these writes, and the histories, in key order
+    row_versions         these rows before the targeted writes, and all writes since
+    here                 the histories, in key order
 
 Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
 """
 
 from __future__ import annotations
 
+import dataclasses
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, groupby
-from operator import itemgetter
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
 
-from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.sole_writes import find_sole_writes
-from rewinddb.backup.recovery.queries.table_replacements import TableFamily
 from rewinddb.backup.recovery.queries.undo_targets import (
     NotInLog,
     TargetsFound,
     UndoFilter,
     UndoTargets,
-    write_position,
 )
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
-from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter, RowWrite
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_images
+from rewinddb.backup.recovery.reading.row_versions import RowVersions, VersionReader
+from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, Write, write_position
 from rewinddb.backup.recovery.reading.sources import HistorySpan
-from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import StopPoint
-from rewinddb.backup.vaults.format.row_filter import payload_test, rows_of
 from rewinddb.model import datum as d
-from rewinddb.model.effect import Effect, decode_for_tables, is_packed, row_changes
-from rewinddb.model.effect_types import PutSystem, SingleRowEffect
+from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.formatting import format_time
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
 CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
-BATCH_ROWS: Final = 20_000  # rows whose earlier versions are looked up in one batch
-FIRST_BATCH_ROWS: Final = 1000  # while the size of these versions is unknown
-BATCH_BYTES: Final = 16 << 20  # of the writes, and about as much again of the earlier versions
-LARGE_ENTRY_BYTES: Final = 16 << 10
 UNDOS: Final = "undos"
 REVERTED: Final = "reverted"
-
-
-class _RowWrites(NamedTuple):
-    """The writes to a row: `head` holds the first ones, and `rest` streams any others."""
-
-    key: bytes
-    head: list[RowWrite]
-    rest: Iterable[RowWrite]
 
 
 class ReadRowHistories(
@@ -107,12 +91,20 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     with rejecting_malformed_effects():
         sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
     pipe.send(replace(found, sole=sole or msgspec.UNSET))
-    families = targets.replacements.families(targets.tables, request.successors)
-    sorter = KeySorter(request.scratch)
-    _sort_writes(spans, targets, families, sorter, pipe.step)
-    rows = (row for row in sorter.rows() if request.done is None or row[:2] > request.done)
+    first = next(iter(targets.positions)) // ENTRY_ROWS
+    rows = VersionReader(
+        dataclasses.replace(spans[0], last_index=last_index),
+        targets.replacements.families(targets.tables, request.successors),
+        first,
+        targets.touched,
+        is_target=_among(iter(targets.positions)),
+        notes=_revert_records,
+        scratch=request.scratch,
+        progress=lambda phase, done, total: pipe.step("rows", done, total) if phase == "writes" else None,
+    )
+    remaining = (row for row in rows if request.done is None or row[:2] > request.done)
+    histories = ((row, _history(row, targets.units, request.selection)) for row in remaining)
     with rejecting_malformed_effects(), reporting_damaged_images():
-        histories = _histories(rows, families, spans[0], targets.units, request.selection, request.scratch)
         send_chunks(pipe, request.scratch, _chunks(histories))
 
 
@@ -126,13 +118,14 @@ def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
     return d.dumps([[[first, last - first, *path] for first, last, path, _ in row] for row in by_row]).decode()
 
 
-def _decode_reverted(effects: Sequence[Effect]) -> list[tuple[bool, list[list[Any]]]]:
-    """Returns `Reverted.is_selective` and what `encode_reverted` stored, by row; [] unless an undo wrote the entry."""
-    last = PutSystem.of(effects[-1])
-    if not last or last.collection != UNDOS:
-        return []
-    is_selective = bool(last.document.get("only_fields") or last.document.get("ignore_fields"))
-    return [(is_selective, records) for records in d.loads(last.document.get(REVERTED, b"[]"))]
+def _revert_records(entry: LogEntry) -> Iterator[Write]:
+    """Yields for each write of an undo `Reverted.is_selective`, and what `encode_reverted` stored."""
+    for put in logged_documents(entry.payload, UNDOS)[-1:]:
+        is_selective = bool(put.document.get("only_fields") or put.document.get("ignore_fields"))
+        changes = row_changes(decode_stored(entry.payload).effects)
+        by_row = zip(changes, d.loads(put.document.get(REVERTED, b"[]")), strict=False)
+        for position, ((table_id, key, _), records) in enumerate(by_row, write_position(entry.log_index, 0)):
+            yield Write(table_id, key, position, table_id, d.dumps([is_selective, records]))
 
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -172,150 +165,43 @@ def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> 
     return needed
 
 
-def _sort_writes(
-    spans: Sequence[HistorySpan],
-    targets: UndoTargets,
-    families: Mapping[int, TableFamily],
-    sorter: KeySorter,
-    progress: Progress,
-) -> None:
-    """Sorts all writes to the touched rows. An undo's revert records sort first, under the negated position."""
-    first, last = spans[0].base.log_index, spans[-1].last_index
-    family_of = {table_id: number for number, family in families.items() for table_id in family.table_ids}
-    places = iter(targets.positions)
-    following = next(places)
-    only, has_key = rows_of(family_of, targets.touched.exact), payload_test(targets.touched.exact)
-    for span in spans:
-        with rejecting_malformed_effects():
-            for log_index, _, _, payload in span.entries(only):
-                is_ordinary = 0 < len(payload) < LARGE_ENTRY_BYTES  # a skipped part ends with an empty entry
-                if log_index % PROGRESS_EVERY == 0 or not is_ordinary:
-                    progress("rows", log_index - first, last - first)
-                if not has_key(payload) and not is_packed(payload):
-                    continue
-                effects = decode_for_tables(payload, family_of).effects
-                reverted = _decode_reverted(effects) if effects else ()
-                rows = row_changes(filter(SingleRowEffect.includes, effects))
-                begin = write_position(log_index, 0)
-                for position, (table_id, key, row) in enumerate(rows, begin):
-                    is_target = position == following
-                    if is_target:
-                        following = next(places, 0)
-                    if table_id in family_of and targets.touched.may_contain(key):
-                        sorter.add((family_of[table_id], key, position, row, table_id, is_target))
-                        if reverted:
-                            # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10
-                            # but not that at 20, it must know so before it folds those two.
-                            record = d.dumps(reverted[position - begin])
-                            sorter.add((family_of[table_id], key, -position, record, table_id, False))
+def _among(positions: Iterator[int]) -> Callable[[Write], bool]:
+    """Returns a test of whether each of a series of writes has one of the ascending positions."""
+    following = 0
+
+    def is_target(write: Write) -> bool:
+        nonlocal following
+        while following < write.position:
+            following = next(positions, sys.maxsize)
+        return following == write.position
+
+    return is_target
 
 
-def _histories(
-    rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]],
-    families: Mapping[int, TableFamily],
-    span: HistorySpan,
-    units: Mapping[int, str],
-    selection: WriteSelection,
-    scratch: Path,
-) -> Iterator[tuple[int, bytes, RowHistory]]:
-    """Yields the history of each row that the targeted writes changed."""
-    tables = {image.table_id: image for image in span.base.tables}
-    for number, of_family in groupby(rows, itemgetter(0)):
-        family = families[number]
-        images = [tables[table_id] for table_id in sorted(family.table_ids) if table_id in tables]
-        max_rows = min(FIRST_BATCH_ROWS, BATCH_ROWS)
-        while batch := _next_batch(of_family, max_rows):
-            keys = {row.key for row in batch if len(family.table_ids) > 1 or _needs_image(row)}
-            spilled = SpilledBytes(scratch, 2 * BATCH_BYTES)
-            existing = {image.table_id: span.rows.find(image, keys, spilled.put) for image in images if keys}
-            # The earlier versions may be far larger than the writes: 20,000 deletions fit in a batch, but their rows of
-            # 20 KB would take 400 MB of scratch space. By then the undo's own writes may have used that space, and it
-            # would stop halfway. So the next batch gets only as many rows as should fit in memory.
-            max_rows = min(BATCH_ROWS, 1 + len(batch) * BATCH_BYTES // max(spilled.size, 1))
-            for key, head, rest in batch:
-                base = {table: spilled.get(found[key]) if key in found else None for table, found in existing.items()}
-                history = _history(chain(head, rest), base, family, units, selection)
-                if history is not None and history.is_affected:
-                    yield number, key, history
-
-
-def _next_batch(rows: Iterator[tuple[int, bytes, Iterator[RowWrite]]], max_rows: int) -> list[_RowWrites]:
-    """Takes the next touched rows. A row with more writes than fit ends its batch, and the rest is streamed."""
-    batch: list[_RowWrites] = []
-    size = 0
-    for _, key, items in rows:
-        head: list[RowWrite] = []
-        for item in items:
-            head.append(item)
-            size += ITEM_BYTES + len(item[3] or b"")
-            if size >= BATCH_BYTES:
-                break
-        # `touched` may report keys that no targeted write has. Such a row is dropped here, unless some of its writes
-        # are still unread.
-        if size >= BATCH_BYTES or any(is_target for _, _, _, _, _, is_target in head):
-            batch.append(_RowWrites(key, head, items if size >= BATCH_BYTES else ()))
-        if len(batch) >= max_rows or size >= BATCH_BYTES:
-            break
-    return batch
-
-
-def _needs_image(row: _RowWrites) -> bool:
-    """Whether the log may lack the version before the first targeted write."""
-    return next((is_target for _, _, position, _, _, is_target in row.head if position > 0), True)
-
-
-def _history(
-    items: Iterable[RowWrite],
-    rows: dict[int, bytes | None],
-    family: TableFamily,
-    units: Mapping[int, str],
-    selection: WriteSelection,
-) -> RowHistory | None:
-    """Builds a row's history from its first targeted write, or returns None. `rows` is its base version by table."""
+def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelection) -> RowHistory | None:
+    """Builds a row's history from its first targeted write, or returns None."""
+    # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10 but not that at 20, it
+    # must know so before it folds those two.
     reverts: dict[int, list[Reverted]] = {}
-    builder, current = None, 0
-    restores = [
-        (write_position(one.log_index, 0), one.table_id, write_position(one.source_index + 1, 0))
-        for one in reversed(family.restores)
-    ]
-    for _, _, position, row, table_id, is_target in items:
-        if position < 0:
-            is_selective, records = d.loads(row or b"")
-            reverts[-position] = [
-                Reverted(first, first + more, tuple(path), is_selective) for first, more, *path in records
-            ]
+    for note in row.notes:
+        is_selective, records = d.loads(note.row or b"")
+        reverts[note.position] = [Reverted(at, at + more, tuple(path), is_selective) for at, more, *path in records]
+    builder, before = None, row.before
+    for write in row.writes:
+        if builder is None and not write.is_target:
+            before = write.row
             continue
-        # A restore fills a hidden table, and then puts it in place of the old one:
-        #
-        #     table 4    bad write ── other writes ──┤ replaced
-        #     table 9          rows are loaded ──────┼── later writes
-        #                                         restore
-        #
-        # Nobody saw the rows while they were loaded, so those writes only update `rows`. The restore itself counts as
-        # one later write, from the last version in table 4 to the version in table 9.
-        while restores and restores[-1][0] < position:
-            restored_at, current, discarded_from = restores.pop()
-            if builder is not None:
-                builder.history.replace(rows.get(current), restored_at, discarded_from)
-        if is_target:
-            if builder is None:
-                builder = HistoryBuilder(
-                    rows.get(table_id), list(chain(*reverts.values())) if reverts else (), selection
-                )
-            builder.history.replace(rows.get(table_id), position - 1)
-            current = table_id
-        if builder is not None and table_id == current:
-            builder.add(row, position, is_target, reverts.get(position, ()), units.get(position, ""))
-        rows[table_id] = row
-    if builder is None:
-        return None
-    for restored_at, table_id, discarded_from in reversed(restores):
-        builder.history.replace(rows.get(table_id), restored_at, discarded_from)
-    return builder.history
+        builder = builder or HistoryBuilder(before, list(chain(*reverts.values())) if reverts else (), selection)
+        position = write.position
+        if write.restore is None:
+            builder.add(write.row, position, write.is_target, reverts.get(position, ()), units.get(position, ""))
+        else:
+            builder.history.replace(write.row, position, write_position(write.restore.source_index + 1, 0))
+    return None if builder is None else builder.history
 
 
-def _chunks(changed: Iterator[tuple[int, bytes, RowHistory]]) -> Iterator[RowChunk]:
-    """Packs the histories into chunks that the server can process in one step."""
-    for table_id, of_table in groupby(changed, itemgetter(0)):
-        rows = ((key, _ENCODER.encode(history)) for _, key, history in of_table)
+def _chunks(histories: Iterator[tuple[RowVersions, RowHistory | None]]) -> Iterator[RowChunk]:
+    """Packs the histories of the affected rows into chunks that the server can process in one step."""
+    for table_id, of_table in groupby(histories, lambda one: one[0].family):
+        rows = ((row.key, _ENCODER.encode(one)) for row, one in of_table if one is not None and one.is_affected)
         yield from pack_chunks(table_id, rows, CHUNK_BYTES, CHUNK_ROWS, compresses=False)

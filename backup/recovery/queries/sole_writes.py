@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from rewinddb.backup.recovery.queries.undo_targets import ENTRY_ROWS, SoleWrites, UndoTargets, write_position
+from rewinddb.backup.recovery.queries.undo_targets import SoleWrites, UndoTargets
+from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, write_position
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import decode_stored

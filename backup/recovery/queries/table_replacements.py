@@ -3,29 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from typing import Final
 
 from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
+from rewinddb.backup.recovery.reading.row_versions import TableFamily
+from rewinddb.backup.recovery.reading.row_writes import InPlaceRestore
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect_types import AlterTable, CreateTable, PutSystem, ReviveTable, named
 from rewinddb.model.scratch_databases import is_scratch
 
 RESTORES: Final = "restores"
-
-
-class InPlaceRestore(NamedTuple):
-    """A table took over at `log_index`, with the rows as of `source_index`, which is 0 if unknown."""
-
-    log_index: int
-    table_id: int
-    source_index: int = 0
-
-
-class TableFamily(NamedTuple):
-    """Tables that became the same present table, and the restores at which one of them took over."""
-
-    table_ids: frozenset[int]
-    restores: tuple[InPlaceRestore, ...] = ()
 
 
 class TableReplacements:

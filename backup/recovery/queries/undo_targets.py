@@ -6,7 +6,6 @@ undo by user or address counts them.
 
 from __future__ import annotations
 
-import mmap
 import sys
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
@@ -27,12 +26,12 @@ from rewinddb.backup.recovery.queries.unselected_writes import (
 )
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, overlaps
+from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, write_position
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.row_filter import MAX_HASHES
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
@@ -60,8 +59,6 @@ from rewinddb.server.jobs.messages import Event
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns
 
-FILTER_SLOTS: Final = 1 << 24  # slots in the `TouchedKeys` filter; a million rows fill 6 % of them
-ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
 MAX_SUMMARIES: Final = 1000  # origins that are summarized
 MAX_ADDRESSES: Final = 10_000  # that are counted for a listed ID
 MAX_LISTED: Final = 20  # queries that are described one by one
@@ -101,29 +98,6 @@ class UndoFilter:
     def first_index(self) -> int:
         """The first entry that can be targeted; 0 for a filter by time."""
         return min((name.entry for name in self.names), default=0)
-
-
-class TouchedKeys:
-    """A fixed-size filter of the touched keys, with false positives but no false negatives.
-
-    Attributes:
-        exact: the keys themselves, or None if there are more than MAX_HASHES.
-    """
-
-    def __init__(self) -> None:
-        self.exact: set[bytes] | None = set()
-        self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
-
-    def add(self, key: bytes) -> None:
-        self._slots[hash(key) % FILTER_SLOTS] = 1
-        if self.exact is not None:
-            self.exact.add(key)
-            if len(self.exact) > MAX_HASHES:
-                self.exact = None
-
-    def may_contain(self, key: bytes) -> bool:
-        """Always true for a key that was added."""
-        return self._slots[hash(key) % FILTER_SLOTS] == 1
 
 
 class WrittenTable(Struct, frozen=True):
@@ -556,8 +530,3 @@ def too_large_for_one_entry(limit: str, setting: str) -> TooLarge:
         f"An atomic undo, as atomic queries need it, may write {limit} at most (setting `limits.{setting}`).",
         "Nothing was changed. Undo fewer queries at a time, newest first, or use `--no-atomic`.",
     )
-
-
-def write_position(log_index: int, number: int) -> int:
-    """Returns the global position of the `number`th row effect of an entry."""
-    return log_index * ENTRY_ROWS + number

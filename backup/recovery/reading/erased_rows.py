@@ -153,8 +153,8 @@ class ErasedRows(ImageRows):
         found = self._rows.find(table, keys, keep)
         return {key: row for key, row in found.items() if not self._is_hidden(table.table_id, key)}
 
-    def keys(self, table: TableImage) -> Iterator[bytes]:
-        return (key for key in self._rows.keys(table) if not self._is_hidden(table.table_id, key))
+    def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
+        return ((key, row) for key, row in self._rows.scan(table) if not self._is_hidden(table.table_id, key))
 
     def is_affected(self, table_id: int) -> bool:
         return self._erased.affects(table_id, self._log_index)

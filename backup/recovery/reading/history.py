@@ -131,6 +131,10 @@ class History:
             spans.append(HistorySpan(base, last, self.log, self.open_rows(base), is_contiguous))
         return spans
 
+    def span_of(self, base: BaseState) -> HistorySpan:
+        """Returns a base state without any log."""
+        return HistorySpan(base, base.log_index, self.log, self.open_rows(base), is_contiguous=False)
+
     def spans_with_origins(self, log_index: int) -> list[HistorySpan]:
         """Returns spans that start early enough to define the origins of all queries from `log_index` on."""
         return self.spans(StopPoint(index=first_entry_for_origins(log_index)))

@@ -9,7 +9,7 @@ import os
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from itertools import starmap
+from itertools import chain, starmap
 from pathlib import Path
 from typing import Final
 from weakref import finalize
@@ -68,9 +68,12 @@ class ImageRows:
         """Returns the existing rows for `keys`, each reduced by `keep`."""
         return {}
 
-    def keys(self, table: TableImage) -> Iterator[bytes]:
-        """All primary keys of a table."""
+    def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
+        """Yields all keys of a table with their rows, in order."""
         return iter(())
+
+    def keys(self, table: TableImage) -> Iterator[bytes]:
+        return (key for key, _ in self.scan(table))
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         """Returns the encoded `storage/entry_blocks` of an index, or None if it has none."""
@@ -124,8 +127,8 @@ class VaultRows(ImageRows):
     def find(self, table: TableImage, keys: Collection[bytes], keep: RowReducer = bytes) -> dict[bytes, bytes]:
         return {key: keep(row) for key, row in find_rows(self._vault, table, keys)}
 
-    def keys(self, table: TableImage) -> Iterator[bytes]:
-        return (key for keys, _ in read_rows(self._vault, whole_table(table)) for key in keys)
+    def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
+        return chain.from_iterable(starmap(zip, read_rows(self._vault, whole_table(table))))
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         blocks = read_entries(self._vault, self._image, table, index_id)
@@ -163,11 +166,11 @@ class CheckpointRows(ImageRows):
             found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
         return found
 
-    def keys(self, table: TableImage) -> Iterator[bytes]:
+    def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
         reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
         prefix = table_prefix(table.table_id)
         with blaming_checkpoint(self.folder.name):
-            yield from (key[len(prefix) :] for key, _ in scan(reader, prefix, prefix_end(prefix)))
+            yield from ((key[len(prefix) :], row) for key, row in scan(reader, prefix, prefix_end(prefix)))
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         reader = self._index_reader = self._index_reader or CheckpointReader(self.folder)

@@ -36,6 +36,10 @@ class RestoreSource:
         plan = self.plan
         return self.log.read(plan.image.log_index + 1, plan.last_index, only=only, until_ms=plan.until_ms)
 
+    def span(self, last_index: int) -> HistorySpan:
+        """Returns the base state with the log up to an entry, which may be after the target."""
+        return HistorySpan(self.plan.image, last_index, self.log, self.rows, is_contiguous=False)
+
 
 @dataclass(frozen=True, slots=True)
 class HistorySpan:

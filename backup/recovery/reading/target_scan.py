@@ -6,23 +6,24 @@ Names are resolved at the target. In the base backup, tables may have had other 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from msgspec import Struct, ValidationError
 
-from rewinddb.backup.recovery.reading.image_rows import RowReducer
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
+from rewinddb.backup.recovery.reading.row_versions import VersionReader
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
+from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
-from rewinddb.model.effect import decode_stored, payload_row_changes, written_tables
+from rewinddb.model.effect import decode_stored, written_tables
 from rewinddb.model.effect_types import DropTable, ReviveTable
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.provenance import TABLE_RECORDS
@@ -217,17 +218,10 @@ def touching(
 
 
 def documents_at(
-    source: RestoreSource, scan: TargetScan, table: Table, keys: Collection[bytes], keep: RowReducer = bytes
-) -> dict[bytes, bytes | None]:
-    """Returns a table's rows for `keys` at the surveyed target, reduced by `keep`; None for a missing row."""
-    rows: dict[bytes, bytes | None] = dict.fromkeys(keys)
-    for image in source.plan.image.tables:
-        if image.table_id == table.table_id and image.uuid == table.uuid:
-            rows.update(source.rows.find(image, keys, keep))
-    only = rows_of([table.table_id], keys, touching(source, scan, [table.table_id]))
-    with rejecting_malformed_effects():
-        for _, _, _, payload in source.entries(only):
-            for _, key, row in payload_row_changes(payload, (table.table_id,)):
-                if key in rows:
-                    rows[key] = None if row is None else keep(row)
-    return rows
+    source: RestoreSource, scan: TargetScan, table: Table, keys: Collection[bytes], scratch: Path | None = None
+) -> Iterator[tuple[bytes, bytes | None]]:
+    """Yields `keys` in order, each with its row at the surveyed target, or with None."""
+    last, tables = scan.state.log_index, [table.table_id]
+    within = touching(source, scan, tables)
+    rows = VersionReader(source.span(last), tables, last + 1, keys, within=within, scratch=scratch)
+    return ((row.key, row.before) for row in rows)

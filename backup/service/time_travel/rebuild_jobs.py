@@ -161,12 +161,13 @@ def _rebuild_costs(planned: RestorePlan, scan: TargetScan) -> dict[int, int]:
 
 
 def find_rows(request: FindRows, pipe: SimplePipe) -> list[bytes | None]:
-    planned, spilled = request.source.plan(request.to), SpilledBytes(request.source.make_scratch())
-    source = planned.source
+    planned, scratch = request.source.plan(request.to), request.source.make_scratch()
+    source, spilled = planned.source, SpilledBytes(scratch)
     with suggesting_workarounds(planned):
         scan = scan_to_target(source)
         table = _table_at_target(scan, request.table_id)
-        handles = documents_at(source, scan, table, set(request.keys), spilled.put)
+        found = documents_at(source, scan, table, request.keys, scratch)
+        handles = {key: row and spilled.put(row) for key, row in found}
     rows: list[bytes | None] = []
     size = 0
     for key in request.keys:

@@ -1,23 +1,24 @@
 """Collects the input of an undo at the source: the history of each row that was written during a period.
 
 A first pass over the replica's log finds the keys of those rows. A second collects all their versions up to the
-present, and the journal records of earlier undos. Both are sorted by key on disk, so memory is bounded.
+present, and the journal records of earlier undos.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator
-from itertools import islice
 from pathlib import Path
-from typing import Final
 
 import msgspec
 
-from rewinddb.backup.recovery.queries.undo_targets import TouchedKeys
-from rewinddb.backup.recovery.reading.key_sorter import KeySorter, RowWrite
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
+from rewinddb.backup.recovery.reading.row_versions import RowVersions, VersionReader
+from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, Write, write_position
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.recovery.reading.target_scan import scan_to_target
+from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
 from rewinddb.backup.vaults.planning.proved_states import ReachedTarget, judge_target, require_proved
 from rewinddb.migration.replication.documents import SYNC_STATES, SyncState
@@ -31,9 +32,6 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.undo_rules import WriteSelection
-
-LOOKUP_KEYS: Final = 20_000  # in the base state, at a time
-BASE: Final = 0  # the position of a row's version there. The journal has negated positions, and so sorts first
 
 
 class PeriodReader:
@@ -54,7 +52,10 @@ class PeriodReader:
         self._corrections = planned.known.corrections
         self._scratch = scratch
         self._since_ms, self._until_ms = period_ms(request.row)
-        self._sorter = KeySorter(scratch)
+        self._selected = set(map(primary_key_bytes, request.row.keys))
+        self._done = b"" if request.row.done is None else bytes.fromhex(request.row.done[1])
+        self._touched = TouchedKeys()
+        self._period: list[int] = []  # the bounds of its runs of entries; a clock step may divide it
 
     def read(self) -> None:
         """Reads the log. Raises ToolFailed if the period begins or ends in a gap, or lacks single changes."""
@@ -65,23 +66,23 @@ class PeriodReader:
             require_proved(verdicts, f"at the {end} of the period", "Choose a proved time.")
         if not self._request.is_continued and self._request.unbroken_ms > self._since_ms:
             self._check_unbroken(state.log_index + 1)
-        touched = self._add_base_versions(state.log_index + 1)
-        only, collection = rows_of([self._table_id], touched.exact), JOURNAL.name.encode()
-        first = self._source.plan.image.log_index + 1
-        for log_index, _, time_ms, payload in self._source.log.read(first, self._request.last_index, only=only):
-            is_target = self._is_in_period(log_index, time_ms)
-            for _, key, row in payload_row_changes(payload, (self._table_id,)):
-                if touched.may_contain(key):
-                    self._sorter.add((0, key, log_index, row, 0, is_target))
-            if collection in payload:
-                self._add_journal(log_index, time_ms, payload)
+        self._find_targets(state.log_index + 1)
 
     def rows(self) -> Iterator[tuple[bytes, RecognizedRow]]:
         """Yields the rows in key order."""
-        spilled, selection = SpilledBytes(self._scratch), self._request.row.write_selection
-        for _, key, items in self._sorter.rows():
-            if (row := _recognize(items, spilled, selection)) is not None:
-                yield key, row
+        span, spilled = self._source.span(self._request.last_index), SpilledBytes(self._scratch)
+        for row in VersionReader(
+            span,
+            [self._table_id],
+            span.base.log_index + 1,
+            self._touched,
+            is_target=lambda write: bisect_right(self._period, write.log_index) % 2 == 1,
+            notes=self._journal_records,
+            scratch=self._scratch,
+        ):
+            is_remaining = row.key > self._done and (not self._selected or row.key in self._selected)
+            if is_remaining and (found := _recognize(row, spilled, self._request.row.write_selection)) is not None:
+                yield row.key, found
 
     def _check_unbroken(self, first: int) -> None:
         """Raises ToolFailed if a new feed began within the period. What a later one finds counts as a later write."""
@@ -108,54 +109,38 @@ class PeriodReader:
             if since_ms > self._until_ms:
                 return
 
-    def _is_in_period(self, log_index: int, time_ms: int) -> bool:
-        return self._since_ms <= corrected_ms(self._corrections, log_index, time_ms) <= self._until_ms
+    def _find_targets(self, first: int) -> None:
+        """Finds the entries of the period, and the targeted rows that the job has not done yet."""
+        tables, selected = [self._table_id], self._selected or None
+        for entry in self._source.log.read(first, self._request.last_index, only=rows_of(tables, selected)):
+            time_ms = corrected_ms(self._corrections, entry.log_index, entry.time_ms)
+            is_in_period = self._since_ms <= time_ms <= self._until_ms
+            for _, key, _ in payload_row_changes(entry.payload, tables):
+                if key == HIDDEN_KEY or (selected and key not in selected):
+                    continue
+                if is_in_period != len(self._period) % 2:
+                    self._period.append(entry.log_index)
+                self.changes += is_in_period
+                self.later_changes += not is_in_period and self.changes > 0
+                if is_in_period and key > self._done:
+                    self._touched.add(key)
 
-    def _add_base_versions(self, first: int) -> TouchedKeys:
-        """Finds the targeted rows that the job has not done yet, and adds their versions in the base state."""
-        job, source, touched = self._request.row, self._source, TouchedKeys()
-        selected, done = set(map(primary_key_bytes, job.keys)), b"" if job.done is None else bytes.fromhex(job.done[1])
-        (folder := self._scratch / "keys").mkdir()
-        targeted, only = KeySorter(folder), rows_of([self._table_id], selected or None)
-        for log_index, _, time_ms, payload in source.log.read(first, self._request.last_index, only=only):
-            if self._is_in_period(log_index, time_ms):
-                for _, key, _ in payload_row_changes(payload, (self._table_id,)):
-                    if key != HIDDEN_KEY and (not selected or key in selected):
-                        self.changes += 1
-                        targeted.add((0, key, log_index, None, 0, True))
-            elif self.changes:
-                written = (key for _, key, _ in payload_row_changes(payload, (self._table_id,)))
-                self.later_changes += sum(key in selected if selected else key != HIDDEN_KEY for key in written)
-        image = next((one for one in source.plan.image.tables if one.table_id == self._table_id), None)
-        remaining = (key for _, key, _ in targeted.rows() if key > done)
-        while keys := set(islice(remaining, LOOKUP_KEYS)):
-            spilled = SpilledBytes(self._scratch)
-            found = {} if image is None else source.rows.find(image, keys, spilled.put)
-            for key in keys:
-                touched.add(key)
-                self._sorter.add((0, key, BASE, spilled.get(found[key]) if key in found else None, 0, False))
-        return touched
-
-    def _add_journal(self, log_index: int, time_ms: int, payload: bytes) -> None:
-        for put in PutSystem.among(decode_stored(payload).effects):
-            if (put.collection, put.key) == (JOURNAL.name, str(self._table_id)):
-                entry = JOURNAL.decode(put.document)
-                for row in entry.rows:
-                    attempt = Attempt(log_index, entry.undo, row, self._request.unbroken_ms <= time_ms)
-                    self._sorter.add((0, bytes.fromhex(row.key), -log_index, msgspec.msgpack.encode(attempt), 0, False))
+    def _journal_records(self, entry: LogEntry) -> Iterator[Write]:
+        for put in logged_documents(entry.payload, JOURNAL.name):
+            if put.key == str(self._table_id):
+                journal, position = JOURNAL.decode(put.document), write_position(entry.log_index, 0)
+                for row in journal.rows:
+                    attempt = Attempt(entry.log_index, journal.undo, row, self._request.unbroken_ms <= entry.time_ms)
+                    yield Write(0, bytes.fromhex(row.key), position, self._table_id, msgspec.msgpack.encode(attempt))
 
 
-def _recognize(items: Iterator[RowWrite], spilled: SpilledBytes, selection: WriteSelection) -> RecognizedRow | None:
-    """Builds one row's history from its sorted items: journal records, the base version, and later versions."""
-    journal: list[Attempt] = []
-    while (item := next(items, None)) is not None and item[2] < BASE:
-        journal.insert(0, msgspec.msgpack.decode(item[3] or b"", type=Attempt))
-    if item is None or item[2] != BASE:
-        return None
-    versions = (Version(log_index, row, is_target) for _, _, log_index, row, _, is_target in items)
+def _recognize(row: RowVersions, spilled: SpilledBytes, selection: WriteSelection) -> RecognizedRow | None:
+    """Builds one row's history from its versions and the journal's records."""
+    journal = [msgspec.msgpack.decode(note.row or b"", type=Attempt) for note in row.notes]
+    versions = (Version(write.log_index, write.row, write.is_target) for write in row.writes)
     if not journal:
-        return build_history(item[3], lambda: versions, journal, selection)
+        return build_history(row.before, lambda: versions, journal, selection)
     kept = [one._replace(row=one.row and spilled.put(one.row)) for one in versions]
     return build_history(
-        item[3], lambda: (one._replace(row=one.row and spilled.get(one.row)) for one in kept), journal, selection
+        row.before, lambda: (one._replace(row=one.row and spilled.get(one.row)) for one in kept), journal, selection
     )

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from rewinddb.backup.recovery.queries import diff
 from rewinddb.backup.recovery.queries.diff import (
     CHANGED,
     DELETED,
@@ -18,7 +17,7 @@ from rewinddb.backup.recovery.queries.diff import (
     changed_fields,
     compare,
 )
-from rewinddb.backup.recovery.reading import key_sorter, spill
+from rewinddb.backup.recovery.reading import key_sorter, row_versions, row_writes, spill
 from rewinddb.backup.recovery.reading.history import vault_history
 from rewinddb.backup.recovery.reading.target_scan import NotFoundAtTarget
 from rewinddb.backup.vaults.format.plan import StopPoint
@@ -162,8 +161,9 @@ def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_memory_is_independent_of_number_of_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(diff, "SORT_BYTES", 100_000)
-    monkeypatch.setattr(diff, "BATCH_KEYS", 200)
+    monkeypatch.setattr(key_sorter, "MEMORY_BYTES", 100_000)
+    monkeypatch.setattr(row_versions, "BATCH_ROWS", 200)
+    monkeypatch.setattr(row_writes, "MAX_HASHES", 200)
     monkeypatch.setattr(key_sorter, "FRAME_BYTES", 10_000)
     monkeypatch.setattr(key_sorter, "MERGED_RUNS", 4)
     peaks = []

@@ -13,7 +13,7 @@ import pytest
 from rewinddb.backup.recovery.queries import row_histories, undo_targets
 from rewinddb.backup.recovery.queries.row_histories import decode_history
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog
-from rewinddb.backup.recovery.reading import spill
+from rewinddb.backup.recovery.reading import key_sorter, row_versions, spill
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.image_rows import VaultRows
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
@@ -166,27 +166,13 @@ def name_of(query: WritingQuery) -> str:
     return f"{query.entry}.{query.position}"
 
 
-def test_sorter_spills_to_disk(tmp_path):
-    sorter = KeySorter(tmp_path, memory_bytes=2000)
-    for number in range(200):
-        sorter.add((number % 3, b"%d" % (number % 7), number, b"%d" % number, 1, True))
-    assert len(list(tmp_path.iterdir())) >= 5
-    found = {(table_id, key): [int(item[3]) for item in items] for table_id, key, items in sorter.rows()}
-    assert list(found) == sorted(found)
-    assert found == {
-        (table_id, b"%d" % key): [at for at in range(200) if (at % 3, at % 7) == (table_id, key)]
-        for table_id in range(3)
-        for key in range(7)
-    }
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("memory_bytes", [1000, 1 << 20])
 @pytest.mark.parametrize("seed", range(3))
 def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
-    monkeypatch.setattr(row_histories, "KeySorter", lambda folder: KeySorter(folder, memory_bytes))
+    monkeypatch.setattr(key_sorter, "MEMORY_BYTES", memory_bytes)
     monkeypatch.setattr(row_histories, "CHUNK_ROWS", 3)
-    monkeypatch.setattr(row_histories, "BATCH_ROWS", 2)
+    monkeypatch.setattr(row_versions, "BATCH_ROWS", 2)
     vault = OfflineVault(f"file://{tmp_path}/vault")
     server = Server(tmp_path, seed)
     queries = [WritingQuery(*who, f"query {number}") for number in range(6) for who in (ANNA, BOB)]
@@ -263,7 +249,7 @@ def test_resume_skips_processed_rows(server, tmp_path):
 
 
 def test_many_writes_are_streamed_into_one_run(server, tmp_path, monkeypatch):
-    monkeypatch.setattr(row_histories, "BATCH_BYTES", 5 * ITEM_BYTES)
+    monkeypatch.setattr(row_versions, "BATCH_BYTES", 5 * ITEM_BYTES)
     for value in range(200):
         server.entry((None, [put(0, value)]))
     found = read(tmp_path, server.own_log(tmp_path / "log"), name_of(server.wrong)).rows
@@ -479,7 +465,7 @@ def test_batches_are_bounded(small, monkeypatch):
     for limit, value in (("BATCH_ROWS", 3), ("BATCH_BYTES", 3 * (ITEM_BYTES + len(row_of(1))) - 1)):
         asked: list[int] = []
         with monkeypatch.context() as patched:
-            patched.setattr(row_histories, limit, value)
+            patched.setattr(row_versions, limit, value)
             patched.setattr(
                 VaultRows, "find", lambda rows, table, keys, keep, asked=asked: asked.append(len(keys)) or {}
             )
@@ -491,8 +477,8 @@ def test_batches_are_bounded(small, monkeypatch):
 
 @pytest.mark.parametrize("is_deletion", [False, True])
 def test_earlier_versions_of_large_rows_need_no_scratch_space(small, monkeypatch, is_deletion):
-    monkeypatch.setattr(row_histories, "FIRST_BATCH_ROWS", 2)
-    monkeypatch.setattr(row_histories, "BATCH_BYTES", 20_000)
+    monkeypatch.setattr(row_versions, "FIRST_BATCH_ROWS", 2)
+    monkeypatch.setattr(row_versions, "BATCH_BYTES", 20_000)
     monkeypatch.setattr(spill, "MEMORY_BYTES", 10_000)
     rows = {primary_key_bytes(number): b'{"id":%d,"text":"%s"}' % (number, b"a" * 5000) for number in range(30)}
     written = {key: None if is_deletion else row.replace(b"a", b"b") for key, row in rows.items()}
@@ -504,8 +490,9 @@ def test_earlier_versions_of_large_rows_need_no_scratch_space(small, monkeypatch
 
 
 def test_only_touched_rows_are_sorted(small, monkeypatch):
-    monkeypatch.setattr(row_histories, "KeySorter", lambda folder: KeySorter(folder, 0))  # a file for each
-    monkeypatch.setattr(row_histories, "PROGRESS_EVERY", 2)
+    monkeypatch.setattr(row_versions, "REPORTED_BYTES", 1)
+    added, add = [], KeySorter.add
+    monkeypatch.setattr(KeySorter, "add", lambda sorter, write: (added.append(write.key), add(sorter, write)))
     small.image(small.write())
     index = small.by(WritingQuery(*ANNA, "insert"), put_row(1, 1))
     small.write(put_row(1, 1, 5), put_row(2, 1), *(put_row(1, number) for number in range(2, 40)))
@@ -521,8 +508,8 @@ def test_only_touched_rows_are_sorted(small, monkeypatch):
     job |= {"queries": [str(index)], "vault": small.access, "log": small.own_log(3)}
     pipe = RecordingPipe()
     assert read_row_histories(job, pipe) is None
-    assert len(list((small.folder / "s").glob("*.sorted"))) in (5, 6), "a false positive is possible"
-    assert pipe.steps == [("rows", 2, 5), ("rows", 4, 5)]
+    assert added == 5 * [primary_key_bytes(1)]
+    assert pipe.steps == [("rows", done, 5) for done in range(1, 6)]
     assert read_row_histories({**job, "queries": [], "user": "bob", "from_ms": 1000}, pipe) is None
 
 

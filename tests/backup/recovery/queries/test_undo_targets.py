@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 from rewinddb.backup.recovery.queries import undo_targets
-from rewinddb.backup.recovery.queries.undo_targets import NotInLog, TouchedKeys, UndoFilter, UndoTargets, write_position
+from rewinddb.backup.recovery.queries.undo_targets import NotInLog, UndoFilter, UndoTargets
 from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.backup.recovery.reading.history import vault_history
+from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, write_position
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect import Kind
 from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
@@ -156,7 +157,7 @@ def test_touched_filter_has_few_false_positives() -> None:
     touched, keys = TouchedKeys(), [b"%d" % number for number in range(200)]
     for key in keys[:100]:
         touched.add(key)
-    assert all(map(touched.may_contain, keys[:100])) and sum(map(touched.may_contain, keys[100:])) < 10
+    assert all(map(touched.__contains__, keys[:100])) and sum(map(touched.__contains__, keys[100:])) < 10
 
 
 @pytest.fixture

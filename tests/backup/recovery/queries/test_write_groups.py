@@ -8,9 +8,10 @@ from collections import Counter
 import pytest
 
 from rewinddb.backup.recovery.queries import write_folding, write_groups, write_search
-from rewinddb.backup.recovery.queries.undo_targets import UndoFilter, UndoTargets, write_position
+from rewinddb.backup.recovery.queries.undo_targets import UndoFilter, UndoTargets
 from rewinddb.backup.recovery.queries.write_search import WriteSearch, WritesFilter
 from rewinddb.backup.recovery.reading.history import vault_history
+from rewinddb.backup.recovery.reading.row_writes import write_position
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.selection import TableName

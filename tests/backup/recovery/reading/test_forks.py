@@ -59,7 +59,7 @@ def fork(older, index, cluster_id, last=0):
 
 def row_in(source, table_id=1):
     scan = scan_to_target(source)
-    return documents_at(source, scan, scan.state.catalog.tables[table_id], [KEY])[KEY]
+    return dict(documents_at(source, scan, scan.state.catalog.tables[table_id], [KEY]))[KEY]
 
 
 def erasure(past, log_index, table_id=1, uuid="t1"):
@@ -107,14 +107,14 @@ def test_each_location_must_hold_its_own_cluster(first):
 
 
 def test_damaged_first_backup_is_replaced_by_the_predecessor(first):
-    successor = fork(first, 6, B, 9)
+    successor = fork(first, 6, B, 8)
     successor.damage(successor.image(8).blocks[0].name)
 
     def plan(without):
         return plan_from_vault(successor.vault, LATEST_TARGET, without=without)
 
     planned, row = retry_with_older_image(plan, lambda planned: row_in(planned.source), ignore_progress)
-    assert (planned.plan.image.cluster_id, row) == (A, row_of(1, -9))
+    assert (planned.plan.image.cluster_id, row) == (A, row_of(1, -8))
 
 
 def test_predecessor_is_not_listed_for_targets_that_two_own_backups_precede(first):

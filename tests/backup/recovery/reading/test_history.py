@@ -427,7 +427,7 @@ def test_documents_match_model(tmp_path: Path, seed: int) -> None:
         scan = scan_to_target(source)
         for table in select_tables(scan, []):
             rows = history.states[index].tables[table.table_id].rows
-            found = documents_at(source, scan, table, keys)
+            found = dict(documents_at(source, scan, table, keys))
             assert found == {key: rows.get(key) for key in keys}
     history.close()
 
@@ -627,7 +627,7 @@ def test_lookup_ignores_same_keys_in_other_tables(small: ScriptedHistory) -> Non
     small.write()
     small.ship()
     scan, keys = scan_to_target(source := small.source()), [primary_key_bytes(number) for number in range(1, 6)]
-    found = documents_at(source, scan, scan.state.catalog.tables[1], keys)
+    found = dict(documents_at(source, scan, scan.state.catalog.tables[1], keys))
     assert found == dict(zip(keys, (row_of(1), None, row_of(3), None, row_of(5)), strict=True))
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from rewinddb.backup.recovery.reading import key_sorter
 from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
+from rewinddb.backup.recovery.reading.row_writes import Write
 from rewinddb.model.errors import NoScratchSpace
 from tests.disk_kit import leave_free_bytes
 
@@ -20,29 +21,33 @@ def test_run_is_spilled_when_memory_is_full(
 ) -> None:
     monkeypatch.setattr(key_sorter, "FRAME_BYTES", 2 * ITEM_BYTES)
     monkeypatch.setattr(key_sorter, "MERGED_RUNS", 2)
-    sorter = KeySorter(tmp_path, 5 * (ITEM_BYTES + key_bytes + row_bytes) - 10)
+    monkeypatch.setattr(key_sorter, "MEMORY_BYTES", 5 * (ITEM_BYTES + key_bytes + row_bytes) - 10)
+    sorter = KeySorter(tmp_path)
     added = [
         (2 - at % 2, b"%d" % (9 - at % 3) * key_bytes, bytes((99 - at,)) * row_bytes or None, at % 5 < 2)
         for at in range(23)
     ]
     for count, (table, key, row, is_target) in enumerate(added, 1):
-        sorter.add((table, key, count, row, table, is_target))
+        sorter.add(Write(table, key, count, table, row, is_target))
         assert len(list(tmp_path.iterdir())) == count // 5
-    found = [(table_id, key, item[3], item[5]) for table_id, key, items in sorter.rows() for item in items]
+    found = [(write.family, write.key, write.row, write.is_target) for write in sorter.sorted()]
     assert found == sorted(added, key=lambda version: version[:2])
     assert len(list(tmp_path.iterdir())) == 2
+    del sorter
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_error_has_the_space_that_all_items_need(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The rows compress to a quarter, and the disk fills after half of them."""
-    sorter, rng = KeySorter(tmp_path, 100_000), random.Random(1)
+    monkeypatch.setattr(key_sorter, "MEMORY_BYTES", 100_000)
+    sorter, rng = KeySorter(tmp_path), random.Random(1)
     for number in range(100):
         if number == 50:
             assert 100_000 < sum(file.stat().st_size for file in tmp_path.iterdir()) < 130_000
             leave_free_bytes(monkeypatch, 0)
-        sorter.add((1, b"%d" % number, number, rng.randbytes(2500) * 4, 1, True))
+        sorter.add(Write(1, b"%d" % number, number, 1, rng.randbytes(2500) * 4))
     with pytest.raises(NoScratchSpace, match=r"needs about 25\d\.\d KB"):
-        next(sorter.rows())
+        sorter.sorted()
     assert list(tmp_path.iterdir()) == []
 
 
@@ -50,10 +55,11 @@ def test_error_has_the_space_that_all_items_need(tmp_path: Path, monkeypatch: py
 def test_runs_shrink_as_they_are_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_sorter, "FRAME_BYTES", 10_000)
     monkeypatch.setattr(key_sorter, "HOLE_BYTES", 20_000)
-    sorter, rng = KeySorter(tmp_path, 1_000_000), random.Random(1)
-    added = [(1, rng.randbytes(8), number, rng.randbytes(10_000), 1, True) for number in range(300)]
+    monkeypatch.setattr(key_sorter, "MEMORY_BYTES", 1_000_000)
+    sorter, rng = KeySorter(tmp_path), random.Random(1)
+    added = [Write(1, rng.randbytes(8), number, 1, rng.randbytes(10_000)) for number in range(300)]
     for item in added:
         sorter.add(item)
-    for (_, _, items), expected, unread in zip(sorter.rows(), sorted(added), range(300, 0, -1), strict=True):
-        assert list(items) == [expected]
+    for write, expected, unread in zip(sorter.sorted(), sorted(added), range(300, 0, -1), strict=True):
+        assert write == expected
         assert sum(file.stat().st_blocks * 512 for file in tmp_path.iterdir()) < unread * 10_000 + 400_000

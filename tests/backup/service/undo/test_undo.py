@@ -4,8 +4,7 @@ import pytest
 from rethinkdb import r
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.recovery.queries import row_histories
-from rewinddb.backup.recovery.reading import summary_reader
+from rewinddb.backup.recovery.reading import row_versions, summary_reader
 from rewinddb.backup.service.undo import writing
 from rewinddb.backup.service.undo.request import MAX_PENDING
 from rewinddb.model.effect import PUT_ROW, Kind
@@ -327,7 +326,7 @@ def test_progress_of_a_dry_run_says_that_it_is_a_preview(shop, monkeypatch):
 def test_progress_and_yielding(shop, monkeypatch):
     """Both happen every few rows, regardless of the size of an entry."""
     monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 1)
-    monkeypatch.setattr(row_histories, "PROGRESS_EVERY", 1)
+    monkeypatch.setattr(row_versions, "REPORTED_BYTES", 1)
     monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
     monkeypatch.setattr(writing, "TIME_SLICE_S", -1.0)
     monkeypatch.setattr("rewinddb.model.cpu_budget.MAX_ELAPSED_S", 0.0)

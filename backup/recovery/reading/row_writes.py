@@ -1,0 +1,93 @@
+"""Reads single row writes from the log, in log order. `row_versions` groups them by key."""
+
+from __future__ import annotations
+
+import mmap
+from collections.abc import Collection, Container, Iterable, Iterator
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, payload_test
+from rewinddb.model.effect import decode_for_tables, is_packed, row_changes
+from rewinddb.model.erasure import HIDDEN_KEY
+
+FILTER_SLOTS: Final = 1 << 24  # of `TouchedKeys`; a million rows fill 6 % of them
+ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
+
+
+def write_position(log_index: int, number: int) -> int:
+    """Returns the global position of the `number`th row write of an entry."""
+    return log_index * ENTRY_ROWS + number
+
+
+class InPlaceRestore(NamedTuple):
+    """A table took over at `log_index`, with the rows as of `source_index`, which is 0 if unknown."""
+
+    log_index: int
+    table_id: int
+    source_index: int = 0
+
+
+class Write(Struct, array_like=True, order=True, omit_defaults=True, gc=False):
+    """A version of a row. Writes sort by `family`, which is the table's ID unless a reader sets it, key and position.
+
+    Attributes:
+        row: JSON text, or None for a deletion.
+        restore: set if no query wrote this version, but its table took the place of another.
+    """
+
+    family: int
+    key: bytes
+    position: int
+    table_id: int = 0
+    row: bytes | None = None
+    is_target: bool = False
+    restore: InPlaceRestore | None = None
+
+    @property
+    def log_index(self) -> int:
+        return self.position // ENTRY_ROWS
+
+
+class TouchedKeys:
+    """A set of keys in a fixed amount of memory. It may contain some that were never added.
+
+    Attributes:
+        exact: the keys themselves, or None if there are more than MAX_HASHES.
+    """
+
+    def __init__(self) -> None:
+        self.exact: set[bytes] | None = set()
+        self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
+
+    def add(self, key: bytes) -> None:
+        self._slots[hash(key) % FILTER_SLOTS] = 1
+        if self.exact is not None:
+            self.exact.add(key)
+            if len(self.exact) > MAX_HASHES:
+                self.exact = None
+
+    def __contains__(self, key: object) -> bool:
+        return self._slots[hash(key) % FILTER_SLOTS] == 1
+
+
+Keys = Collection[bytes] | TouchedKeys | None
+"""A selection of primary keys. None selects all."""
+
+
+def exact_keys(keys: Keys) -> Collection[bytes] | None:
+    return keys.exact if isinstance(keys, TouchedKeys) else keys
+
+
+def row_writes(entries: Iterable[LogEntry], table_ids: Container[int], keys: Keys = None) -> Iterator[Write]:
+    """Yields the writes to some tables, or to some keys in them, except erased ones. Raises Corrupt."""
+    exact = exact_keys(keys)
+    has_key, selected = payload_test(exact), keys if exact is None else frozenset(exact)
+    for log_index, _, _, payload in entries:
+        if has_key(payload) or is_packed(payload):
+            changes = row_changes(decode_for_tables(payload, table_ids).effects)
+            for position, (table_id, key, row) in enumerate(changes, log_index * ENTRY_ROWS):
+                if table_id in table_ids and key != HIDDEN_KEY and (selected is None or key in selected):
+                    yield Write(table_id, key, position, table_id, row)
