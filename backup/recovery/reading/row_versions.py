@@ -6,6 +6,7 @@ not the size of their tables. Memory is bounded: writes are sorted on disk, and 
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from heapq import merge
@@ -207,7 +208,8 @@ class VersionReader:
             # would take 400 MB of scratch space. By then an undo's own writes may have used that space, and it would
             # stop halfway. So the next batch gets only as many rows as should fit in memory.
             max_rows = min(BATCH_ROWS, 1 + len(batch) * BATCH_BYTES // max(spilled.size, 1))
-            for key, earlier, notes, head, rest in batch:
+            while batch:  # so that it does not keep the base rows
+                key, earlier, notes, head, rest = batch.popleft()
                 for table_id, handles in found.items():
                     if key in handles:
                         earlier[table_id] = spilled.get(handles[key])
@@ -216,9 +218,9 @@ class VersionReader:
                     writes = _visible_writes(number, key, writes, earlier, family)
                 yield RowVersions(number, key, earlier.get(number), writes, notes)
 
-    def _next_batch(self, number: int, rows: Iterator[tuple[bytes, Iterator[Write]]], max_rows: int) -> list[_Pending]:
+    def _next_batch(self, number: int, rows: Iterator[tuple[bytes, Iterator[Write]]], max_rows: int) -> deque[_Pending]:
         """Takes the next selected rows. One with more writes than fit ends its batch, and the rest is streamed."""
-        batch: list[_Pending] = []
+        batch: deque[_Pending] = deque()
         size, begin = 0, self._begin
         takes_all = isinstance(self.keys, Collection) or (self.keys is None and bool(self._families[number].restores))
         for key, writes in rows:
@@ -227,7 +229,7 @@ class VersionReader:
                 if write.position >= begin:
                     row.head.append(write)
                     if (size := size + ITEM_BYTES + len(write.row or b"")) >= BATCH_BYTES:
-                        return [*batch, row._replace(rest=writes)]
+                        return deque([*batch, row._replace(rest=writes)])
                 elif write.position >= 0:
                     row.earlier[write.table_id] = write.row
                 else:
