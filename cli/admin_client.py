@@ -17,6 +17,7 @@ from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
+from rewinddb.cli.output import omissions_of
 from rewinddb.cli.table_hints import KnownNames, explain_unknown_table
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -29,7 +30,6 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
 from rewinddb.model.errors import RewindError, ToolFailed
-from rewinddb.model.selectors import without_unused_selectors
 from rewinddb.model.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
@@ -159,6 +159,8 @@ class AdminClient:
     ) -> Row:
         """Starts a job, waits for it and returns its row. Raises JobFailed, or ToolFailed if it is cancelled.
 
+        The row of an incomplete job is returned too. It has a report, for which `Output.done` sets the exit code.
+
         Args:
             title: the label of the progress bar.
             quiet: show no progress bar.
@@ -166,14 +168,14 @@ class AdminClient:
             announcement: returns, for each row that is polled, the lines to print at once.
         """
         job_id = str(uuid4())
-        self.insert(table, {**without_unused_selectors(table, request), "id": job_id})
+        self.insert(table, {**request, "id": job_id})
         try:
             row = self._wait_for_job(table, job_id, title, quiet, announcement)
         except KeyboardInterrupt:
             if (last := self._cancel(table, job_id)) is not None:
                 raise ToolFailed("Cancelled.", cancellation_hint(last) if last else "") from None
             row = self._wait_for_job(table, job_id, title, quiet, announcement)
-        if row["state"] != SUCCESSFUL:
+        if row["state"] != SUCCESSFUL and not (omissions_of(row) and row["percent"] == 100):
             raise JobFailed(row)
         return row
 

@@ -23,14 +23,15 @@ from rewinddb.cli.output import (
     Output,
     RestoreProgressBar,
     parse_key,
-    string_key_hint,
     terminal_width,
 )
+from rewinddb.cli.typed_keys import UnknownKey, resolve_keys
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
 from rewinddb.cli.version_listing import RESTRICTED, format_history
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
+from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
 
@@ -51,8 +52,8 @@ MAX_VERSIONS: Final = 100_000
 def history(table: str, key: str, limit: int | None, data_dir: Path | None, **flags: Any) -> None:
     """List the versions of a document, with time, user, query ID and changed fields.
 
-    KEY is parsed as JSON, or else taken as a string: 42 is a number, '"42"' and abc are strings. --json has the whole
-    rows, and their log indexes.
+    KEY is JSON or plain text: 42 is the number or the string, whichever has versions. --json has the whole rows, and
+    their log indexes.
     """
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
@@ -63,18 +64,23 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
         # The changed fields of the oldest listed version follow from the one before it.
         count = limit if limit is None or output.as_json else min(limit + 1, MAX_VERSIONS)
         opened = vault_args.open_for("latest", server)
-        if opened is None and data_dir is None:
+
+        def read(reading: Any, count: int | None) -> Row:
+            if opened is not None or data_dir is not None:
+                with output.progress_bar("reading the log") as bar:
+                    pipe = ReportingPipe(RestoreProgressBar(bar))
+                    return _read_history_locally(opened, data_dir, table, reading, count, pipe)
             options = [] if count is None else [{"limit": count}]
             with AdminClient(server) as client:
-                result = client.search(
-                    "history", [name.database, name.table, parse_key(key), *options], quiet=output.quiet
-                )
-        else:
-            with output.progress_bar("reading the log") as bar:
-                pipe = ReportingPipe(RestoreProgressBar(bar))
-                result = _read_history_locally(opened, data_dir, table, parse_key(key), count, pipe)
-        lines = [] if output.as_json else format_history(result, limit, terminal_width())
-        output.done(lines + ([] if result["versions"] else string_key_hint(key)), result, has_rows=True)
+                found: Row = client.search("history", [*name, reading, *options], quiet=output.quiet)
+                return found
+
+        try:
+            [reading] = resolve_keys([key], table, lambda keys: [bool(read(one, 1)["versions"]) for one in keys])
+        except UnknownKey:
+            reading = parse_key(key)
+        result = read(reading, count)
+        output.done([] if output.as_json else format_history(result, limit, terminal_width()), result, has_rows=True)
 
 
 def _read_history_locally(
@@ -110,12 +116,13 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
     """Count and list the rows that changed between two points in time, per table."""
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
-        for name in names:
-            parse_name(name)
+        selection = RepairSelection.from_arguments(tables=names)
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
-                result = client.search("differences", [start, end, list(names)], quiet=output.quiet, title="comparing")
+                result = client.search(
+                    "differences", [start, end, *selection.as_fields().values()], quiet=output.quiet, title="comparing"
+                )
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]

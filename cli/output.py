@@ -7,10 +7,9 @@ JSON document, on failure too. Its times are in UTC, and all others in the local
 from __future__ import annotations
 
 import json
-import shlex
 import shutil
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import zip_longest
 from typing import Any, Final, NoReturn
@@ -23,12 +22,14 @@ from rewinddb.cli.time_text import localize_times
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
+from rewinddb.model.formatting import format_size
 
 EXIT_OK: Final = 0
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
 EXIT_INCOMPLETE: Final = 2  # of a dump or restore: the rows were copied, but something else was not
 EXIT_CODES: Final = "Exit codes: 0 success, 1 failure, 2 usage error."
+_NOTABLE_BYTES: Final = 1 << 20
 _MAX_ALIGNED_WIDTH: Final = 200
 
 
@@ -76,9 +77,18 @@ class Output:
             click.echo(escape_line(line if has_rows else localize_times(line)), err=self._to_stderr)
 
     def done(self, lines: Iterable[str], document: Any, code: int = EXIT_OK, *, has_rows: bool = False) -> NoReturn:
-        """Prints the result as `lines` or, with --json, as `document`, and exits."""
+        """Prints the result as `lines` or, with --json, as `document`, and exits.
+
+        What the document lists as `incomplete` is printed last, and fails the command unless it is a dry run.
+        """
         for line in lines:
             self.result(line, has_rows=has_rows)
+        if omissions := omissions_of(document):
+            is_preview = document.get("dry_run") or document.get("state") == "planned"
+            print_message("Warning: The job would be incomplete:" if is_preview else "Error: The job is incomplete:")
+            for omission in omissions:
+                print_message(f"  - {escape_line(complete_commands(omission))}")
+            code = code if is_preview else code or EXIT_FAILED
         if self.as_json:
             click.echo(json.dumps(document, default=str, indent=self._json_indent), err=self._to_stderr)
         sys.exit(code)
@@ -170,14 +180,27 @@ def parse_key(text: str) -> Any:
     return key
 
 
-def string_key_hint(typed: str) -> list[str]:
-    """Suggests quoting a key that matched nothing: after a CSV import, numeric keys are strings."""
-    if isinstance(parse_key(typed), str):
-        return []
-    return [f"if the key {typed} is a string, write {shlex.quote(json.dumps(typed))}"]
+def omissions_of(document: Any) -> list[str]:
+    """What a restore, an undo or an erasure was asked to do, and has not done. A backup has no such list."""
+    listed = document.get("incomplete") if isinstance(document, dict) else None
+    return listed if isinstance(listed, list) else []
+
+
+def outcome_fields(incomplete: list[str], *, is_preview: bool = False) -> dict[str, Any]:
+    """The fields of a job's row that state its outcome, for a restore that the command carries out itself."""
+    state = "planned" if is_preview else "failed" if incomplete else "successful"
+    return {"state": state, **({"incomplete": incomplete} if incomplete else {})}
+
+
+def last_line(document: Mapping[str, Any]) -> list[str]:
+    return ["restore successful"] * (document["state"] == "successful")
+
+
+def format_disk_estimate(row: Mapping[str, Any]) -> list[str]:
+    """Describes the field `disk_bytes` of a dry run, unless it is negligible."""
+    size = row.get("disk_bytes", 0)
+    return [f"The rows and their log need up to about {format_size(size)} of disk space."] * (size >= _NOTABLE_BYTES)
 
 
 def format_missing_keys(keys: Iterable[Any]) -> Iterator[str]:
-    for key in keys:
-        yield f"there was no document {json.dumps(key)} at that time"
-        yield from string_key_hint(json.dumps(key))
+    return (f"there was no document {json.dumps(key)} at that time" for key in keys)

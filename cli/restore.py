@@ -34,7 +34,16 @@ from rewinddb.cli.options import (
     same_server,
     table_argument,
 )
-from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar, format_missing_keys, format_rate, parse_key
+from rewinddb.cli.output import (
+    EXIT_CODES,
+    Output,
+    RestoreProgressBar,
+    format_disk_estimate,
+    format_missing_keys,
+    format_rate,
+    last_line,
+    outcome_fields,
+)
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import (
     OpenedVault,
@@ -42,7 +51,6 @@ from rewinddb.cli.vault_arguments import (
     image_option,
     now_ms,
     parse_target_in_vault,
-    split_names,
     vault_options,
 )
 from rewinddb.cli.writes import list_drops
@@ -50,6 +58,7 @@ from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_size, format_time, plural
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.selection import Renames, Selection, parse_name
 from rewinddb.model.table_definition import paused_notices
 
@@ -60,6 +69,7 @@ if TYPE_CHECKING:
 
 FILE: Final = PathArgument(exists=True, dir_okay=False)
 MAX_LISTED_KEYS: Final = 10
+LOST_TABLES: Final = "Some tables are in no backup of this vault. `rewinddb restore --table` can add them from another."
 AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 
 
@@ -114,10 +124,9 @@ def restore_point_in_time(
         parse_recovery_target(to, now_ms())  # only to validate it: a relative time counts from the server's clock
         request = {
             "to": to,
-            **split_names(flags["selected"]),
+            **RepairSelection.from_arguments(tables=flags["selected"]).as_fields(has_databases=True),
             "as": _parse_renames(flags["renames"], flags["selected"]),
             **{name: flags[name] for name in (*AFFIXES, "replace", "dry_run")},
-            **without_none({"keys": list(map(parse_key, flags["keys"])) or None}),
         }
         if into_url is not None:
             if image or history:
@@ -126,9 +135,13 @@ def restore_point_in_time(
 
             remote = RemoteServer(into_url, flags["into_password_file"] or "", flags["into_tls_ca"] or "")
             if flags["since"] is not None:
+                if flags["replace"] or flags["keys"]:
+                    raise BadSetting(
+                        "--since cannot be combined with --replace or --key: it overwrites no row that has changed."
+                    )
                 parse_recovery_target(flags["since"], now_ms())
                 rescue_into_remote(output, vault_args, server, request, remote, flags["since"])
-            restore_into_remote(output, vault_args, server, request, remote)
+            restore_into_remote(output, vault_args, server, request, remote, flags["keys"])
         if flags["into_password_file"] or flags["into_tls_ca"]:
             raise BadSetting("--into-password-file and --into-tls-ca need --into.")
         request |= without_none({"image": image or None, "history": history or None})
@@ -203,7 +216,9 @@ def _restore_into_server(
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
-        output.done([*row["lines"], *previews, *_format_method(row, "would be"), *notes], row)
+        output.done(
+            [*row["lines"], *previews, *_format_method(row, "would be"), *notes, *format_disk_estimate(row)], row
+        )
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
@@ -212,7 +227,7 @@ def _restore_into_server(
         *format_gap_lines(row),
         *_format_method(row, "were"),
         f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])} in {row['seconds']:.2f} seconds, {rate}",
-        "restore successful",
+        *last_line(row),
     ]
     output.done(lines, row)
 
@@ -305,7 +320,9 @@ def _report_new_cluster(
 
     state, built, base = cluster.rebuilt, cluster.indexes, planned.base
     gaps = gaps_field(gaps_at_restore(state, base.source))
-    warnings = [] if cluster.missing_data is None else list(cluster.missing_data.in_words())
+    missing = cluster.missing_data
+    warnings = [] if missing is None else list(missing.in_words())
+    outcome = outcome_fields([LOST_TABLES] if missing and (missing.tables or missing.others) else [])
     for line in (*warnings, *built.warnings, *paused_notices(state.catalog)):
         output.warn(line)
     next_vault = cluster_location(opened.vault.url, cluster.cluster_id)
@@ -324,17 +341,17 @@ def _report_new_cluster(
         *(f"    {step}" for step in steps),
         f"It is a copy, so its own backups are restored with --vault {shlex.quote(next_vault)}",
         "To replace a lost server, start one with --bootstrap-vault instead. That keeps its vaults and schedules.",
-        "restore successful",
+        *last_line(outcome),
     ]
     document = {
-        "state": "successful",
+        **outcome,
         "data_dir": str(cluster.data_dir),
         "cluster_id": cluster.cluster_id,
         "log_index": state.log_index,
         "time": format_time(state.time_ms),
         "tables": cluster.tables,
         "restored": names,
-        "not_restored": [] if cluster.missing_data is None else list(cluster.missing_data.tables),
+        "not_restored": [] if missing is None else list(missing.tables),
         "warnings": [*warnings, *built.warnings, *opened.notes],
         "next_vault": next_vault,
         "rows": state.rows,

@@ -12,15 +12,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault, retry_with_older_image
-from rewinddb.backup.service.restore.request import Affixes, rename_tables
+from rewinddb.backup.service.restore.request import Affixes, describe_missing_keys, rename_tables
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
 from rewinddb.cli.admin_client import AdminClient, Row, system_table
-from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys
+from rewinddb.cli.output import Output, RestoreProgressBar, format_missing_keys, last_line, outcome_fields
+from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import VaultArguments, now_ms, parse_target_in_vault
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, r
 from rewinddb.migration.replication.worker.connect import find_reachable_server
@@ -41,6 +42,7 @@ from rewinddb.model.erasure import Erasure
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
+from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.selection import Selection
 from rewinddb.reql.context.permissions import ADMIN
 
@@ -72,20 +74,27 @@ class RemoteServer:
 
 
 def restore_into_remote(
-    output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, remote: RemoteServer
+    output: Output,
+    vault_args: VaultArguments,
+    server: ConnectionParams,
+    request: Row,
+    remote: RemoteServer,
+    typed_keys: Sequence[str],
 ) -> NoReturn:
     """Runs `request`, which has the fields of a row of `restores`, from `server` or a vault into `remote`."""
-    keys = list(map(primary_key_bytes, request["keys"])) if "keys" in request else None
-    if keys is not None and (len(request["tables"]) != 1 or request["databases"]):
+    selection = RepairSelection.parse(request)
+    if typed_keys and selection.only_table is None:
         raise BadSetting("--key needs exactly one table: name it with --table DB.TABLE.")
     destination = remote.find()
     with _open_past_tables(output, vault_args, server, request) as (tables, position):
         if not tables:
             raise ToolFailed("There were no tables at that time.")
+        resolved = resolve_keys(typed_keys, "the table at the recovery target", partial(_existed, tables[0]))
+        keys = list(map(primary_key_bytes, resolved)) or None
         affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
         names = rename_tables([table.name for table in tables], request["as"], affixes)
         # A replica's source is being repaired, and keeps its own definitions. Any other whole server is being moved.
-        is_selection = any((request["databases"], request["tables"], request["as"], *affixes))
+        is_selection = any((selection.names, request["as"], *affixes))
         is_move = not is_selection and all(table.verdict is None for table in tables)
         commands = None
         if is_move and isinstance(position, str) and parse_recovery_target(request["to"], now_ms()).newest:
@@ -94,6 +103,12 @@ def restore_into_remote(
             with output.progress_bar("comparing") as bar:
                 plans = writer.survey(bar, with_functions=is_move and request["replace"])
             _write(output, writer, plans, remote.url, request, commands)
+
+
+def _existed(table: TableAtTarget, keys: Sequence[Any]) -> list[bool]:
+    encoded = list(map(primary_key_bytes, keys))
+    found = {key for key, _ in table.side.digests_of(encoded)}
+    return [key in found for key in encoded]
 
 
 def _remaining_commands(
@@ -114,8 +129,6 @@ def rescue_into_remote(
     output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row, remote: RemoteServer, since: str
 ) -> NoReturn:
     """Like `restore_into_remote`, for the writes after `since`."""
-    if request["replace"] or "keys" in request:
-        raise BadSetting("--since cannot be combined with --replace or --key: it overwrites no row that has changed.")
     destination = remote.find()
     with (
         _open_past_tables(output, vault_args, server, request) as (later, end),
@@ -157,14 +170,16 @@ def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_d
         lines.append(f"{plural(len(conflicts), 'conflict')}, which the destination has changed or refuses:")
         lines += [f"  {table} {json_text(key)}" for table, key in conflicts[:MAX_LISTED_CONFLICTS]]
         lines += ["  --json lists all of them"] if conflicts[MAX_LISTED_CONFLICTS:] else []
+    advice = "Compare each with `rewinddb history DB.TABLE KEY`, and write it by hand or with `--key KEY --replace`."
+    omissions = [f"{plural(len(conflicts), 'row')} with a conflict not written. {advice}"] if conflicts else []
     document = {
         "into": url,
-        "state": "planned" if is_dry else "successful",
+        **outcome_fields(omissions, is_preview=is_dry),
         "tables": [one.counts.as_plain() for one in tables],
         "conflicts": [{"table": table, "key": json.loads(json_text(key))} for table, key in conflicts],
         "warnings": output.warnings,
     }
-    output.done([*lines, *([] if is_dry else ["restore successful"])], document)
+    output.done([*lines, *last_line(document)], document)
 
 
 @contextmanager
@@ -172,7 +187,7 @@ def _open_past_tables(
     output: Output, vault_args: VaultArguments, server: ConnectionParams, request: Row
 ) -> Iterator[tuple[list[TableAtTarget], Position]]:
     """Opens the selected tables at the recovery target: from the vault if one is named, or else from the server."""
-    names, target_text = [*request["databases"], *request["tables"]], request["to"]
+    names, target_text = list(map(str, RepairSelection.parse(request).names or ())), request["to"]
     selection = Selection.parse(names)
     if (opened := vault_args.open_for(target_text, server)) is None:
         pinned = _pin_recovery_target(target_text, server, selection)
@@ -211,9 +226,10 @@ def _write(
     request: Row,
     commands: list[str] | None,
 ) -> NoReturn:
+    omissions = [text for plan in plans for text in describe_missing_keys(str(plan.name), len(plan.not_there))]
     document = {
         "into": url,
-        "state": "planned",
+        **outcome_fields(omissions, is_preview=True),
         "warnings": output.warnings,
         "tables": [plan.as_plain() for plan in plans],
         **gaps_field([plan.past.gap for plan in plans if plan.past.gap is not None]),
@@ -241,8 +257,8 @@ def _write(
             writer.write(plans, bar, output.warn)
     except KeyboardInterrupt:
         raise ToolFailed("Interrupted.", "Run the same command again to write the rest.") from None
-    document |= {"state": "successful", "tables": [plan.as_plain() for plan in plans]}
-    output.done([*_format_plans(plans, is_preview=False), *notes, "restore successful"], document)
+    document |= {**outcome_fields(omissions), "tables": [plan.as_plain() for plan in plans]}
+    output.done([*_format_plans(plans, is_preview=False), *notes, *last_line(document)], document)
 
 
 def _format_plans(plans: Sequence[TablePlan], *, is_preview: bool) -> Iterator[str]:

@@ -19,7 +19,7 @@ _ON_VAULT: Final = ("backups", "verify", "drill", "consolidate", "expire", "hold
 _ON_SERVER: Final = (
     r"backup|query(?= ')|vault (?:list|resume)|replicate(?= rethinkdb://)|writes(?= [^`]*--since \d)"
     r"|restore(?= --to index:\d+ (?:--table|-i))"
-    r"|undrop(?= --drop \d+ [^-])"
+    r"|undrop(?= (?:--drop \d+ )?[^-`])|undo(?= \d)"
 )
 _SUGGESTED: Final = re.compile(rf"`rewinddb ({'|'.join(_ON_VAULT)}|{_ON_SERVER})( [^`]*)?`")
 _RESCUE_DESTINATION: Final = re.compile(r"(?<= --into )'?rethinkdb://admin@[^`\s]+(?=`)")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
+from functools import partial
 from io import TextIOWrapper
 from pathlib import Path
 from typing import Any, TextIO
@@ -18,10 +19,12 @@ from rewinddb.cli.local_times import (
     TARGET,
 )
 from rewinddb.cli.options import client_options, pop_connection_params, same_server
-from rewinddb.cli.output import EXIT_CODES, Output, parse_key, terminal_width
+from rewinddb.cli.output import EXIT_CODES, Output, terminal_width
+from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
+from rewinddb.model.repair_selection import SELECTORS, RepairSelection
 from rewinddb.operating_system.publishing import publish_file
 
 
@@ -67,7 +70,7 @@ from rewinddb.operating_system.publishing import publish_file
 @click.option(
     "--atomic/--no-atomic",
     default=None,
-    help="Revert all rows in one log entry, or in batches. [atomic if one of the queries was]",
+    help="Revert all rows in one log entry, or in batches that may divide atomic queries. [keep those whole]",
 )
 @click.option(
     "--conflicts", "file", type=PathArgument(path_type=Path), help="Write all conflicts to this file, as JSON Lines."
@@ -81,14 +84,8 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
     """
     request = without_none(
         {
-            "queries": list(queries),
-            "user": flags["by"],
-            **{name: flags[name] for name in ("dry_run", "address", "since", "until", "into", "atomic", "value_json")},
-            **{
-                name: list(flags[name]) or None
-                for name in ("tables", "overwrite", "delta", "only_fields", "ignore_fields")
-            },
-            "keys": list(map(parse_key, keys)) or None,
+            **{name: flags[name] for name in ("dry_run", "since", "until", "into", "atomic", "value_json")},
+            **{name: list(flags[name]) or None for name in ("overwrite", "delta", "only_fields", "ignore_fields")},
             "keep_conflicts": None if file is None else True,
         }
     )
@@ -101,7 +98,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         return format_equivalent_restore(announced[0])
 
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        if not queries and request.keys().isdisjoint(("user", "address")) and not (flags["tables"] and flags["since"]):
+        if not queries and flags["by"] is flags["address"] is None and not (flags["tables"] and flags["since"]):
             raise BadSetting(
                 "Specify what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",
@@ -112,6 +109,11 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 f"`{same_server('writes', table)}` lists the IDs for that table. To undo all of a user's writes to it, "
                 f"give `--table {table}` with --by and --since.",
             )
+        request |= RepairSelection.from_arguments(
+            queries=queries, user=flags["by"], address=flags["address"], tables=flags["tables"]
+        ).as_fields()
+        if keys:
+            request["keys"] = resolve_keys(keys, "the selected writes", partial(_were_written, client, request))
         with nullcontext() if file is None else _replacing(file) as handle:
             row = client.run_job(
                 "undos",
@@ -135,6 +137,12 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             row["command"] = same_server("undo", *_previewed_arguments(row, keys, file))
             lines += ["", f"To carry this out: {row['command']}"]
         output.done(lines, row)
+
+
+def _were_written(client: AdminClient, request: Row, keys: Sequence[Any]) -> list[bool]:
+    selection = {name: value for name, value in request.items() if name in (*SELECTORS, "since", "until")}
+    found = client.run_job("undos", {**selection, "keys": list(keys), "atomic": False, "dry_run": True}, "", quiet=True)
+    return [at not in found.get("not_written", ()) for at in range(len(keys))]
 
 
 def _previewed_arguments(row: Row, keys: tuple[str, ...], file: Path | None) -> Iterator[object]:

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from rewinddb.cli.admin_client import Row
 from rewinddb.cli.options import same_server
-from rewinddb.cli.output import format_table
+from rewinddb.cli.output import format_disk_estimate, format_table
 from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
@@ -61,10 +61,9 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield from wrap_indented(query["text"], width)
     if omitted := row["more_queries"] + sum(query["queries"] for query in queries[MAX_LISTED_QUERIES:]):
         yield f"and {_count(omitted, 'more query', 'more queries')}"
-    yield from wrap_prose(("", _format_counts(row), *_format_omissions(row)), width)
-    for table, rows in row["left_out"].items():
-        remedy = "`rewinddb undrop` restores it. Then repeat this undo."
-        yield f"{_count(rows, 'row')} skipped because {table} was dropped. {remedy}"
+    yield from wrap_prose(("", _format_counts(row)), width)
+    yield from (f"    {table}: {_count(rows, 'row')}" for table, rows in sorted(row.get("changed_tables", {}).items()))
+    yield from wrap_prose([*_format_omissions(row), *format_disk_estimate(row)], width)
     if kept := row.get("kept"):
         yield _format_kept(kept, row["more_kept"])
     for field, rows in row.get("counters", {}).items():
@@ -109,7 +108,7 @@ def format_equivalent_restore(restore: Row) -> list[str]:
 
 
 def _format_omissions(row: Row) -> Iterator[str]:
-    """Yields a line for each kind of row or write that is not reverted. Servers before 0.7 do not report these."""
+    """Yields a line for each kind of row or write that is not reverted."""
     if blocked := row.get("blocked"):
         yield f"{_count(blocked, 'unchanged row')} cannot be reverted, for the reasons below."
     for label, field in (("Skipped", "skipped"), ("Among the reverted", "partly_skipped")):
@@ -181,8 +180,10 @@ def _format_period(query: Row) -> str:
 
 def _format_counts(row: Row) -> str:
     auxiliary = "would be " if row["dry_run"] or row["into"] else ""
-    counts = [(row[counter], outcome) for counter, outcome in OUTCOMES.items() if row[counter]]
-    if not counts:
+    partly = row.get("partly_reverted", 0)
+    totals = {outcome: row[counter] for counter, outcome in OUTCOMES.items()} | {"partly reverted": partly}
+    totals["reverted"] -= partly
+    if not (counts := [(rows, outcome) for outcome, rows in totals.items() if rows]):
         return f"No row {auxiliary or 'was '}changed."
     (rows, outcome), *others = counts
     if skipped := sum(row.get("skipped", {}).values()):

@@ -15,6 +15,7 @@ import msgspec
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.effect_types import KeepTable, named
 
+DEFAULT_DB: Final = "test"  # of a query without the run option `db`
 MAX_REPLAYED_EFFECTS: Final = 512  # after more changes, the next snapshot copies all tables
 
 T = TypeVar("T")

@@ -243,7 +243,7 @@ def successor_effects(
     successor: Succession,
     log_index: int,
     now_ms: int,
-    is_lossless: bool = False,
+    is_latest: bool = True,
     keeps_source: bool = False,
     claimed_url: str = "",
     *,
@@ -251,13 +251,13 @@ def successor_effects(
 ) -> list[Effect]:
     """Returns the first effects of a cluster that replaces another. Vaults, schedules and alerts stay active.
 
-    Row expiry is paused as after any restore, unless the cluster has every write of its predecessor.
+    Unless it `is_latest`, the cluster returns to an earlier state, and row expiry is paused as after any restore.
     `erased_index` is the last erasure that the rows reflect. One after `log_index` has removed rows without an entry
     that a feed could replay, so the predecessor's positions are refused.
     """
     assert successor.ancestry is not None
     dropped = [effect for database in scratch_databases(catalog) for effect in drop_effects(database)]
-    paused = [] if is_lossless else pause_effects(catalog.tables.values())
+    paused = [] if is_latest else pause_effects(catalog.tables.values())
     separated = separation_effects(
         catalog, successor.cluster_id, log_index, now_ms, successor.predecessor, keeps_source, claimed_url
     )

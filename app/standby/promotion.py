@@ -285,7 +285,7 @@ class Promoter:
                 successor,
                 position.log_index,
                 self._now_ms(),
-                promotion.is_lossless,
+                promotion.is_latest or promotion.without_vault,
                 keeps_source,
                 claimed_url,
                 erased_index=position.erased_index,
@@ -293,7 +293,7 @@ class Promoter:
             create_log(directory.log, position.log_index, position.raft_term, effects, self._now_ms())
             sync_path(staging)
         warnings = [one.removeprefix("Warning: ") for one in warnings]
-        warnings += [] if promotion.is_lossless else paused_notices(catalog)
+        warnings += [] if promotion.is_latest or promotion.without_vault else paused_notices(catalog)
         warnings += [
             f"The cluster {one} came after the cluster {position.cluster_id}, and none of its writes are included."
             for one in left_behind

@@ -3,7 +3,7 @@
     history          get([db, table, key])                           the versions of a document
                      get([db, table, key, {limit, local}])           the newest of them, newest first
     differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
-                     get([from, to, [names], {rows, skip, limit}])   the same with the rows, page by page
+                     get([from, to, {tables, rows, skip, limit}])    the same with the rows, page by page
     activity         get([from, to]), get([from, to, seconds])       writes and drops over time
     writes           get([since, until]), get([since, until, {...}]) who wrote what, by query
     vault_contents   get(name)                                       what a vault holds now
@@ -37,6 +37,7 @@ from rewinddb.backup.recovery.queries.write_search import (
 )
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
+from rewinddb.backup.service.reversals import undrop_command
 from rewinddb.backup.service.table_successors import (
     readable_periods,
     readable_uuids,
@@ -64,6 +65,7 @@ from rewinddb.server.system_tables.row_parser import RowParser
 
 MAX_KEYS: Final = 1000  # keys listed per table; the counts include all
 MAX_ROWS: Final = 200  # the same limit when rows are included
+MAX_SKIP: Final = 1 << 53
 DEFAULT_VERSIONS: Final = 100
 MAX_VERSIONS: Final = 100_000  # the default array limit
 MAX_FINE_RANGE_MS: Final = 15 * 60_000  # the longest range for which `activity` allows steps below a minute
@@ -210,29 +212,27 @@ def parse_history_key(key: Any) -> FindVersions:
 
 
 def parse_diff_key(key: Any) -> DiffTargets:
-    parts: list[Any] = key if isinstance(key, list) and 2 <= len(key) <= 4 else [None, None]
-    default: list[Any] = [[], {}]
-    first, second, names, page = [*map(time_to_text, parts[:2]), *parts[2:], *default[len(parts) - 2 :]]
-    is_valid = isinstance(first, str) and isinstance(second, str) and isinstance(page, dict)
-    if not is_valid or not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise ReqlOpFailedError(
-            "A row of `differences` is read with get([from, to]), get([from, to, names]) or "
-            "get([from, to, names, {rows: true, skip: 0, limit: 100}])."
-        )
-    return DiffTargets(first=first, second=second, names=names, page=_parse_page(page))
-
-
-def _parse_page(page: dict[str, Any]) -> DiffPage:
-    has_rows = page.get("rows", False)
-    skip, limit = (
-        page.get(name, default) for name, default in (("skip", 0), ("limit", MAX_ROWS if has_rows else MAX_KEYS))
-    )
+    match [*map(time_to_text, key[:2]), *key[2:]] if isinstance(key, list) else None:
+        case [str(first), str(second)]:
+            options: dict[str, Any] = {}
+        case [str(first), str(second), dict(options)]:
+            pass
+        case [str(first), str(second), list(names)]:
+            options = {"tables": names}
+        case [str(first), str(second), list(names), dict(page)]:
+            options = {**page, "tables": names}
+        case _:
+            raise ReqlOpFailedError(
+                "A row of `differences` is read with get([from, to]), get([from, to, names]) or "
+                "get([from, to, {tables: names, rows: true, skip: 0, limit: 100}])."
+            )
+    fields = RowParser("differences", options)
+    selection, has_rows = fields.selection("tables"), fields.flag("rows", default=False)
     maximum = MAX_ROWS if has_rows else MAX_KEYS
-    if set(page) - {"rows", "skip", "limit"} or has_rows.__class__ is not bool:
-        raise ReqlOpFailedError("A page of `differences` has the fields `rows` (true or false), `skip` and `limit`.")
-    if skip.__class__ is not int or limit.__class__ is not int or skip < 0 or not 0 <= limit <= maximum:
-        raise ReqlOpFailedError(f"`skip` must be an integer from 0, and `limit` one from 0 to {maximum}.")
-    return DiffPage(skip, limit, has_rows)
+    skip, limit = fields.number("skip", 0, 0, MAX_SKIP), fields.number("limit", maximum, 0, maximum)
+    fields.end()
+    names = list(map(str, selection.names or ()))
+    return DiffTargets(first=first, second=second, names=names, page=DiffPage(skip, limit, has_rows))
 
 
 def parse_activity_key(key: Any, now_ms: int) -> FindActivity:
@@ -271,14 +271,14 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     if from_ms > to_ms or (first is not None and last is not None and first > last):
         raise ReqlOpFailedError("The range of `writes` must be two recovery targets, the earlier one first.")
     fields = RowParser("writes", options)
-    document = fields.any("key")
+    selection = fields.selection("tables", "key", "user", "address")
     found = WritesFilter(
         from_ms,
         to_ms,
-        tables=tuple(map(parse_name, fields.names("tables", "table"))),
-        user=fields.text("user"),
-        address=fields.text("address"),
-        key=None if document is None else primary_key_bytes(document),
+        tables=selection.names or (),
+        user=selection.user,
+        address=selection.address,
+        key=primary_key_bytes(selection.keys[0]) if selection.keys else None,
         is_each=fields.flag("each", default=False),
         largest=fields.flag("largest", default=False),
         folds=fields.flag("fold", default=False),
@@ -289,7 +289,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     fields.end()
     if found.folds and (found.is_each or found.largest):
         raise ReqlOpFailedError("`fold` cannot be combined with `each` or `largest`.")
-    if document is not None and (len(found.tables) != 1 or found.tables[0].table is None):
+    if selection.keys and selection.only_table is None:
         raise ReqlOpFailedError("`key` requires exactly one table in `tables`.")
     return found
 
@@ -322,8 +322,7 @@ def _with_restore_command(change: ChangeRow) -> ChangeRow:
     """Adds to a drop the command that reverses it, or for an index the query."""
     index, change = change.definition, replace(change, definition=UNSET)
     if change.change == DROPPED and change.what in (TABLE, DATABASE):
-        name = f"--drop {change.log_index} -- {change.name}" if change.name.startswith("-") else None
-        return replace(change, bring_back=f"rewinddb undrop {name or f'{change.name} --drop {change.log_index}'}")
+        return replace(change, bring_back=undrop_command(change.name, change.log_index))
     if not index:
         return change
     database, table, name = change.name.split(".", 2)

@@ -55,11 +55,11 @@ def test_preview_names_the_databases_of_a_shape(server, conn):
             for name in ("test", "staging"):
                 ORDERS.get(key).update({"items": [{"n": 2}, {"n": 3}]}).run(host, db=name)
 
-    [shape] = re.findall(r"^(\S+:all) .* 8 changed", command("writes", "--since", start), re.MULTILINE)
-    assert "several databases: staging.orders, test.orders." in command("undo", shape, "--dry-run")
+    [shape] = re.findall(r"^(\S+:all) .* 4 changed .* r.table", command("writes", "--since", start), re.MULTILINE)
+    assert "staging" not in command("undo", shape, "--dry-run")
     assert "`items.0.n`" in command("undo", shape, "--field", "items.n", "--dry-run")
-    assert "8 rows whose array gained, lost" in command("undo", shape, "--ignore", "items.0.n", "--dry-run")
-    assert "several databases" not in command("undo", shape, "--table", "test")
+    assert "4 rows whose array gained, lost" in command("undo", shape, "--ignore", "items.0.n", "--dry-run")
+    assert "test.orders: 4 rows" in command("undo", shape)
     assert [ORDERS.concat_map(r.row["items"]).count().run(conn, db=name) for name in ("test", "staging")] == [4, 8]
 
 

@@ -1,4 +1,4 @@
-"""An erasure that reports success has erased what was meant, and a dropped table stays erased from its entry on."""
+"""An erasure that reports success has erased the selected rows, and a dropped table stays erased from its entry on."""
 
 import json
 import shlex

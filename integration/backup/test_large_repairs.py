@@ -12,7 +12,7 @@ from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, ended, job, moment, shipped
 from integration.kit.waiting import wait_until
 
 pytestmark = pytest.mark.own_vaults
@@ -43,14 +43,14 @@ def test_past_rows_need_no_copy_and_lack_the_erased_ones(start, tmp_path, from_v
         add_vault(conn, (tmp_path / "vault").as_uri())
         done(conn)
     else:
-        done(conn, "erasures", table="test.orders", keys=[-1], purge=True)  # the history begins with a checkpoint
+        ended(conn, "erasures", table="test.orders", keys=[-1], purge=True)  # the history begins with a checkpoint
     ORDERS.get(1).update({"note": "changed"}).run(conn)
     ORDERS.get(2).delete().run(conn)
     then = moment(conn)
     ORDERS.get(1).update({"note": "later"}).run(conn)
     ORDERS.get(4).delete().run(conn)
     ORDERS.insert({"id": ROWS}).run(conn)
-    done(conn, "erasures", table="test.orders", keys=[4, 5, "never"])
+    ended(conn, "erasures", table="test.orders", keys=[4, 5, "never"])
     ORDERS.insert({"id": 5}).run(conn)
     if has_vault:
         shipped(conn)
@@ -122,9 +122,11 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         request = restore if kind == "restores" else {"query": newest_query(conn)}
         disk.fill(leave_bytes=175_000_000)
 
+        assert "of disk space" in job(conn, kind, **request, dry_run=True)[1]
         error = job(conn, kind, **request)[1]
         assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
         assert "deleted the local history" not in server.output
         disk.free()
+        assert 85e6 < done(conn, kind, **request, dry_run=True)["disk_bytes"] < 135e6
         done(conn, kind, **request)
         assert ORDERS.count().run(conn) == 60

@@ -75,8 +75,8 @@ def test_undo_names_the_part_that_it_cannot_reach(start, settings):
     r.expr([TABLE.between(0, 100).update({"total": 0}), purge, TABLE.between(100, 150).update({"total": 0})]).run(conn)
 
     at = "-c", f"127.0.0.1:{server.port}"
-    for arguments in (["--dry-run"], []):
-        warned = " ".join(run_cli("undo", newest_query(conn), *arguments, *at).stderr.split())
-        assert "This undo is incomplete" in warned and "because a purge removed erased rows" in warned
+    for code, arguments in enumerate((["--dry-run"], [])):
+        warned = " ".join(run_cli("undo", newest_query(conn), *arguments, *at, expect=code).stderr.split())
+        assert "incomplete" in warned and "because a purge removed erased rows" in warned
     assert TABLE.filter({"total": 0}).count().run(conn) == 100
     assert "because a purge" in json.loads(run_cli("undrop", "test.gone", "--json", *at, expect=1).stdout)["error"]

@@ -16,7 +16,7 @@ from integration.kit.cli import run_cli
 from integration.kit.damage import TABLE, change_row, data_files, flip_bit, largest_file, make_rows, rows_directory
 from integration.kit.server_watch import expect_traceback
 from integration.kit.standbys import Standby
-from integration.kit.vaults import SYSTEM, done, shipped, vault
+from integration.kit.vaults import SYSTEM, ended, shipped, vault
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
@@ -214,7 +214,7 @@ def test_writes_resume_after_a_failed_compaction_and_a_purge_deletes_the_old_fil
             TABLE.insert({"id": -3}).run(conn)
             assert (member.folder / "damaged").exists()
             assert "in damaged/" in servers.cli("erase", "test.t", "--dry-run", "5").stdout
-            done(conn, "erasures", table="test.t", keys=[-3], purge=True)
+            ended(conn, "erasures", table="test.t", keys=[-3], purge=True)
         assert not (member.folder / "damaged").exists()
         servers.wait_until_sound()
 

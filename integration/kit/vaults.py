@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tempfile
 from contextlib import contextmanager
+from uuid import uuid4
 
 from rethinkdb import r
 
@@ -57,6 +58,13 @@ def done(conn, table="backups", /, **row):
     finished, error = job(conn, table, **row)
     assert error is None, error
     return finished
+
+
+def ended(conn, table, /, **row):
+    """Runs a repair that may be incomplete, as one with a key that has no versions is. Returns its row."""
+    _, error = job(conn, table, **(row := {"id": str(uuid4()), **row}))
+    assert error is None or "The job is incomplete." in error, error
+    return SYSTEM.table(table).get(row["id"]).run(conn)
 
 
 def shipped(conn, name="main"):

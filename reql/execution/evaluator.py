@@ -252,12 +252,12 @@ class CompiledQuery:
         self.shared_parts = shared_parts(root, given) if compiler.may_wait_forever and not is_large else None
         self.writes = compiler.write_count > 0
         label = given["query_label"].constant if "query_label" in given else None
-        self.texts = ShapeTexts(root.raw, label, compiler.is_atomic)
+        db = default_db_name(given["db"].raw if "db" in given else None) or ""
+        self.texts = ShapeTexts(root.raw, label, compiler.is_atomic, default_db=db)
         self.kept_stats: dict[Hashable, Entry] = {}
         self.stats_texts = None
         if not compiler.names_system_db:
             shown = [root.term, [None]] if is_large else root.raw
-            db = default_db_name(given["db"].raw if "db" in given else None) or ""
             self.stats_texts = ShapeTexts(shown, label, compiler.is_atomic, default_db=db, shows_indexes=True)
         self.point_get = None if has_options else compile_point_get(root, self.stats_texts)
         self.ends_with_write = has_trait(root.term, WRITES_ROWS) and compiler.write_count == 1 and not self.is_atomic

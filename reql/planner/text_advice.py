@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from rewinddb.model.catalog import DEFAULT_DB
 from rewinddb.reql.context.index_suggestion import Bound, IndexSuggestion
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.planner.advice import hypothetical_plans
@@ -30,7 +31,6 @@ from rewinddb.reql.syntax.query_parser import parse_query
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, TERMS
 
 MAX_ANALYZED_BYTES: Final = 8 << 10  # the analysis runs on the main thread, and is quadratic in the nesting depth
-DEFAULT_DB: Final = "test"
 
 
 def default_db_name(option: Any) -> str | None:

@@ -16,6 +16,7 @@ from itertools import islice
 from typing import Any, Final
 from zlib import crc32
 
+from rewinddb.model.catalog import DEFAULT_DB
 from rewinddb.model.errors import ReqlCompileError
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Parameter
@@ -38,6 +39,7 @@ MAX_CHARACTERS: Final = 300  # per text
 END_CHARACTERS: Final = 80
 
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
+_ON_DATABASE: Final = (Term.TABLE, Term.TABLE_CREATE, Term.TABLE_DROP)
 _CONFLICT_RULES: Final = ("error", "replace", "update")
 _LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 # The runs are possessive, or a long word that does not match would be divided in every possible way.
@@ -70,7 +72,8 @@ class ShapeTexts:
         raw: The shape's term.
         label: The run option `query_label`, used as a prefix.
         is_atomic: Adds the prefix `atomic`.
-        default_db: The run option `db`, which is not printed.
+        default_db: The run option `db`. Unless it is `test`, it is printed wherever the query uses it, so that one text
+            never stands for writes to two databases. The statistics have it in a field of its own.
         shows_indexes: Also prints what decides a query's cost: the fields of sorts, and reads of tables inside objects
             and arrays.
     """
@@ -115,8 +118,12 @@ class ShapeTexts:
     def _add(self, fields: Any, parameters: Sequence[Any]) -> str:
         text = ""
         with suppress(LookupError, TypeError):
-            whole = self._label + _Printer(redact, parameters, self._shows_indexes).term(self._raw, 0, picks=False)
-            text = _shortened(whole, self._shows_indexes)
+            is_named = not self._shows_indexes and self.default_db not in ("", DEFAULT_DB)
+            root = f"r.db({json.dumps(self.default_db)})" if is_named else "r"
+            whole = self._label + _Printer(redact, parameters, self._shows_indexes, root).term(
+                self._raw, 0, picks=False
+            )
+            text = _shortened(whole, self._shows_indexes or is_named)
         if len(self._known) >= MAX_CACHED_TEXTS:
             self._known.clear()
         self._known[fields] = text
@@ -139,9 +146,15 @@ def _shortened(text: str, stays_distinct: bool) -> str:
 
 
 class _Printer:
-    """Formats raw terms. `picked` collects the indexes of parameters whose field names were shown."""
+    """Formats raw terms. `picked` collects the indexes of parameters whose field names were shown.
 
-    def __init__(self, show: FormatValue, parameters: Sequence[Any], shows_indexes: bool = False) -> None:
+    `default_db` is the text that precedes a term on the default database, such as `.table("orders")`.
+    """
+
+    def __init__(
+        self, show: FormatValue, parameters: Sequence[Any], shows_indexes: bool = False, default_db: str = "r"
+    ) -> None:
+        self._default_db = default_db
         self._show = show
         self._shows_indexes = shows_indexes
         self._parameters = parameters
@@ -205,6 +218,8 @@ class _Printer:
             texts.append(f"{{conflict: {json.dumps(conflict) if conflict in _CONFLICT_RULES else '...'}}}")
         if id == Term.FUNCALL and len(texts) > 1:
             return f"{texts[1]}.do({', '.join((*texts[2:], texts[0]))})"
+        if id in _ON_DATABASE and len(arguments) == 1:
+            return f"{self._default_db}.{_NAMES[id]}({', '.join(texts)})"
         is_chained = bool(arguments) and arguments[0].__class__ is list and id != Term.BRANCH
         if id == Term.BRACKET and is_chained:
             return f"{texts[0]}({', '.join(texts[1:])})"

@@ -240,7 +240,7 @@ class DestructiveQueries:
         # The server's own jobs drop scratch tables too. Only those that users had, such as a replaced one, are kept.
         drops = DropTable.among(effects) if is_client else KeepTable.among(effects)
         tables = [table for one in drops if (table := catalog.tables.get(one.table_id))]
-        if not any(table.indexes or count(table.table_id) for table in tables):
+        if not any(table.indexes or table.write_hook or count(table.table_id) for table in tables):
             return None
         is_database = is_client and any(map(DropDatabase.includes, effects))
         name = catalog.databases_by_uuid[tables[0].database].name if is_database else catalog.name_of(tables[0])

@@ -3,15 +3,15 @@
 Invariant: a job's row agrees with the data. A job commits its state in the entry that has its effect (`Job.record`,
 `Job.finish`), and can do so only while the log still has its row. Deleting the row therefore cancels the job.
 
-A job succeeds only if its work returns normally or has committed its success. Anything else, including a server crash,
-fails it with a reason. After a leader change, scheduled jobs are started again and resumable jobs continue. A job whose
-effect is outside the log is first compared with that effect (`recover`).
+A job succeeds only if its work returns normally or has committed its success, and has no `omissions`. Anything else,
+including a server crash, fails it with a reason. After a leader change, scheduled jobs are started again and resumable
+jobs continue. A job whose effect is outside the log is first compared with that effect (`recover`).
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from copy import copy
 from typing import Any, Final, Generic, Self, TypeVar
 from uuid import uuid4
@@ -42,6 +42,7 @@ MAX_FINISHED_JOBS: Final = 500  # per table
 STEPPED_DOWN: Final = "The job was interrupted: this server is no longer the leader."
 INTERRUPTED: Final = "The job was interrupted: the leader stopped or stepped down."
 POSTPONED: Final = "The job lets later ones run first."
+INCOMPLETE: Final = "The job is incomplete."
 DELETED: Final = "The job was deleted before it finished."
 
 
@@ -71,6 +72,11 @@ class JobDocument(Document, frozen=True, kw_only=True):
     schedule: str | UnsetType = UNSET
     attempt: int | UnsetType = UNSET
 
+    @property
+    def omissions(self) -> Sequence[str]:
+        """What it was asked to do, and has not done."""
+        return ()
+
     def without_progress(self) -> Self:
         """Returns the job as it was requested. Subclasses reset their own fields as well."""
         job = replace(self, state=QUEUED, percent=0, rows=0, bytes=0, rows_per_s=0, log_index=None, error=None)
@@ -87,6 +93,24 @@ class JobDocument(Document, frozen=True, kw_only=True):
     def may_overtake(self, earlier: Self) -> bool:
         """Whether it may run before an earlier job, if that was postponed."""
         return True
+
+
+class RepairJob(JobDocument, frozen=True, kw_only=True):
+    """A restore, an undo or an erasure.
+
+    Attributes:
+        incomplete: what was selected and not done, each with the way to finish it. Such a job fails at 100 `percent`,
+            and keeps its report. A dry run lists what would be left, and succeeds.
+    """
+
+    incomplete: list[str] | UnsetType = UNSET
+
+    @property
+    def omissions(self) -> Sequence[str]:
+        return self.incomplete or ()
+
+    def without_progress(self) -> Self:
+        return replace(super().without_progress(), incomplete=UNSET)
 
 
 T = TypeVar("T")
@@ -362,11 +386,12 @@ class JobQueue(Generic[JobT]):
             job.cancel(JobDeleted(self._deletion_reason(job.id)) if job.is_deleted else SteppedDown(STEPPED_DOWN))
 
     def ended(self, job: Job[JobT], row: JobT, error: str | None = None) -> JobT:
-        """Returns the final document of a job that ends now."""
+        """Returns the final document of a job that ends now. Only this decides whether it has succeeded."""
         seconds = self.seconds() - job.began_s
         if error is None:
-            row = self.documents.queues.amend_success(row)
-        row = replace(row, state=SUCCESSFUL, percent=100) if error is None else replace(row, state=FAILED)
+            row = replace(self.documents.queues.amend_success(row), percent=100)
+            error = " ".join([INCOMPLETE, *row.omissions]) if row.omissions and not row.dry_run else None
+        row = replace(row, state=SUCCESSFUL if error is None else FAILED)
         rows_per_s = round(row.rows / max(seconds, 0.001))
         return replace(row, error=error, seconds=round(seconds, 3), finished=self._now(), rows_per_s=rows_per_s)
 
@@ -518,7 +543,7 @@ class JobQueue(Generic[JobT]):
             nonlocal row
             if not self.documents.is_leader():  # the log may have entries of the job that are not applied yet
                 raise NotLeader(STEPPED_DOWN)
-            if job is not None and row.error is None:  # a deletion may have been in flight when the work returned
+            if job is not None and failure is None:  # a deletion may have been in flight when the work returned
                 self.cancel_if_lost(job, catalog)
                 if job.is_deleted:
                     row = self.ended(job, row, job.cancelled)
@@ -528,7 +553,7 @@ class JobQueue(Generic[JobT]):
             elif not self.has_row(row, catalog) and (row.dry_run or row is proposed):
                 return  # a cancelled preview is not logged
             else:
-                if row.error is not None:
+                if row.error is not None and not row.error.startswith(INCOMPLETE):
                     committed = stored if stored is not None and self.has_row(row, catalog) else row
                     describe = committed.describe_interruption if is_interrupted else committed.describe_failure
                     row = replace(row, error=describe(row.error))

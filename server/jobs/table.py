@@ -6,14 +6,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from rewinddb.model.documents import Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
-from rewinddb.model.selectors import refuse_empty_selectors
 from rewinddb.server.jobs.queue import FAILED, JobDeleted, JobQueue, JobT
 from rewinddb.server.system_tables import RowChange, SystemTable
-from rewinddb.server.system_tables.row_parser import checked
 from rewinddb.server.system_tables.table import ListRows
 
 
@@ -43,7 +40,6 @@ def job_table(
         if change.old is not None:
             raise ReqlOpFailedError(f"A row of `{collection.name}` cannot be changed; delete it to cancel the job.")
         job, waits = make(change)
-        checked(partial(refuse_empty_selectors, collection.name, change.new))
         change.effects.append(collection.put(change.catalog, change.key, job))
 
         def after() -> Row:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError
+from rewinddb.model.repair_selection import RepairSelection, with_singular_forms
 
 T = TypeVar("T")
 
@@ -59,6 +60,11 @@ class RowParser:
         if not all(isinstance(item, str) for item in listed):
             raise refuse(f"`{name}` of a row of `{self._table}` must be a list of names.")
         return list(dict.fromkeys(listed))
+
+    def selection(self, *selectors: str, max_keys: int = 1) -> RepairSelection:
+        """Reads these selectors, also in their singular forms. Raises BadSetting or ReqlError."""
+        self._used += (names := with_singular_forms(selectors))
+        return RepairSelection.parse({name: self._row.pop(name) for name in names if name in self._row}, max_keys)
 
     def any(self, name: str) -> Any:
         return self._field(name)

@@ -24,10 +24,11 @@ from rethinkdb import RethinkDB, ast, r
 from rethinkdb.ast import ReQLEncoder
 from rethinkdb.handshake import HandshakeV1_0
 
+from rewinddb.model.repair_selection import SELECTORS
+
 __all__ = ["extend"]
 
 _SYSTEM = "rethinkdb"
-_SELECTORS = ("databases", "database", "tables", "table", "keys", "key", "user", "address", "only_fields")
 
 
 def _insert(table: str, row: Any) -> Any:
@@ -48,7 +49,9 @@ def _without_none(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _repair_row(fields: dict[str, Any]) -> dict[str, Any]:
     """Like `_without_none`, but keeps a selector that is None, which the server refuses."""
-    return _without_none(fields) | {name: None for name in _SELECTORS if fields.get(name, True) is None}
+    return _without_none(fields) | {
+        name: None for name in (*SELECTORS, "only_fields") if fields.get(name, True) is None
+    }
 
 
 def _database_name(database: Any) -> Any:
@@ -166,7 +169,7 @@ def _undo(*queries: Any, wait: bool = True, **fields: Any) -> Any:
 
     fields: those of the table `undos`, such as dry_run, into, overwrite, delta, table, keys.
     """
-    return _insert("undos", _repair_row({"queries": list(queries), "wait": wait, **fields}))
+    return _insert("undos", _repair_row({**({"queries": list(queries)} if queries else {}), "wait": wait, **fields}))
 
 
 def _branches() -> Any:

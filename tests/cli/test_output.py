@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from rewinddb.cli.options import output_options
-from rewinddb.cli.output import Output, format_missing_keys, format_table, string_key_hint
+from rewinddb.cli.output import Output, format_table
 from rewinddb.model.errors import BadSetting, ToolFailed
 
 
@@ -67,12 +67,12 @@ def test_error_is_a_document_and_an_exit_code(kind, code):
     assert "What. Remedy." in result.stderr
 
 
-def test_quoting_is_suggested_only_for_keys_that_are_not_strings():
-    assert string_key_hint("007") == string_key_hint("a b") == string_key_hint('"1"') == []
-    [hint] = string_key_hint("1.50")
-    assert hint.endswith("""'"1.50"'""")
-    text, number, hint = format_missing_keys(["a", 1])
-    assert '"a"' in text and " 1 " in number and hint.endswith("""'"1"'""")
+@pytest.mark.parametrize(("fields", "code"), [({}, 1), ({"dry_run": True}, 0), ({"state": "planned"}, 0)])
+def test_incomplete_job_fails_the_command_even_if_quiet(capsys, fields, code):
+    with pytest.raises(SystemExit) as ended:
+        Output({"quiet": True, "as_json": False}).done(["5 rows reverted."], {"incomplete": ["A\x1b[2J."], **fields})
+    printed = capsys.readouterr().err
+    assert ended.value.code == code and "incomplete" in printed and "  - A" in printed and "\x1b" not in printed
 
 
 def test_message_during_a_progress_bar_has_its_own_unbroken_line(monkeypatch):

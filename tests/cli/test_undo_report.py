@@ -83,9 +83,10 @@ def test_queries_beyond_the_limit_are_counted():
     assert numbers(lines[11]) == ["125"]
 
 
-def test_dropped_table_is_named():
-    line = output(left_out={"shop.old": 1})[4]
-    assert "shop.old" in line and "undrop" in line
+def test_tables_and_partly_reverted_rows_are_named():
+    counts, *tables = output(changed=9, partly_reverted=2, changed_tables={"shop.b": 4, "shop.a": 5})[3:6]
+    assert counts == "7 rows reverted, 2 partly reverted."
+    assert [line.strip() for line in tables] == ["shop.a: 5 rows", "shop.b: 4 rows"]
 
 
 def test_no_matching_query_is_one_line():

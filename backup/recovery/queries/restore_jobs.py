@@ -46,7 +46,7 @@ from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTa
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedTable
 from rewinddb.backup.recovery.restore.gap_report import format_gap, judge_tables
 from rewinddb.backup.recovery.restore.rebuild import check_rows
-from rewinddb.backup.recovery.restore.row_chunks import table_chunks
+from rewinddb.backup.recovery.restore.row_chunks import estimate_room, table_chunks
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState
@@ -82,6 +82,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort.
 
     `stored` has those of the request's `stored` tables that are selected, and were not written after the target.
+    For `incomplete`, see `RepairJob`.
     """
 
     plan: dict[str, Any]
@@ -90,6 +91,7 @@ class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
     warnings: list[str] = []
     unproved: dict[int, Verdict] | UnsetType = UNSET
     stored: list[int] = []
+    incomplete: list[str] = []
 
 
 class RowsCounted(Event, tag="counted", frozen=True):
@@ -119,6 +121,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
 
     `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
     `visible_rows` has them if it has read its own, in which another cluster's erasures hide rows.
+    `disk_bytes` is a dry run's estimate of the space that the copied rows and their log need.
     """
 
     log_index: int
@@ -127,6 +130,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     documents: list[PastDocument] = []
     foreign_rows: dict[int, int] | UnsetType = UNSET
     visible_rows: dict[int, int] = {}
+    disk_bytes: int = 0
 
 
 RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
@@ -183,12 +187,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
                 plan=planned.as_plain(),
                 lines=planned.describe(),
                 tables=definitions,
-                warnings=[
-                    *planned.notes,
-                    *planned.damage_warnings(),
-                    *notices,
-                    *_earlier_drops(request, planned, scan),
-                ],
+                warnings=[*planned.notes, *planned.damage_warnings(), *notices],
+                incomplete=list(_earlier_drops(request, planned, scan)),
                 unproved={key: verdict for key, verdict in verdicts.items() if verdict.gap} or UNSET,
                 stored=sorted(stored),
             )
@@ -203,10 +203,16 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         is_foreign = _is_foreign(request, planned.known)
         local, table_ids = request.source.log, [table.table_id for table in tables]
         must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, table_ids))
-        if request.keys is not None or request.scratch is None or (request.is_dry_run and not must_count):
+        if request.keys is not None or request.scratch is None:
             return read
         omitted = stored.union(request.built)
-        if not request.is_dry_run and not (tables := [table for table in tables if table.table_id not in omitted]):
+        copied = [table for table in tables if table.table_id not in omitted]
+        if request.is_dry_run:
+            needed = estimate_room(source, scan, copied, request.scratch / "measured", pipe.step)
+            read = replace_fields(read, disk_bytes=needed)
+            if not must_count:
+                return read
+        elif not (tables := copied):
             return read
         staging = EntryStaging(source)
         total, chunks = table_chunks(
@@ -251,7 +257,7 @@ def _unchanged_tables(
 
 
 def _earlier_drops(request: ReadTables, planned: RestorePlan, scan: TargetScan) -> Iterator[str]:
-    """Warns if a database was emptied table by table, and the history begins in the middle of that."""
+    """Names what is missing if a database was emptied table by table, and the history begins in the middle."""
     target, history = parse_recovery_target(request.to, request.source.now_ms), planned.known
     if target.before_drop is None or target.before_drop.table is not None or not planned.plan.image.log_index:
         return
@@ -261,7 +267,8 @@ def _earlier_drops(request: ReadTables, planned: RestorePlan, scan: TargetScan) 
     if missing and last_drop(history.contents, target.before_drop, history.log, target.drop_index).may_follow_others:
         yield (
             "The history begins too late to show whether these tables were dropped together with the others, and "
-            f"they are not restored: {', '.join(missing)}."
+            f"they are not restored: {', '.join(missing)}. "
+            f"`rewinddb undrop {database} --list` shows the drops."
         )
 
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.catalog_leftovers import CatalogLeftovers, Leftover
 from rewinddb.backup.recovery.queries.table_replacements import TableReplacements
 from rewinddb.backup.recovery.queries.unselected_writes import (
     Boundary,
@@ -35,6 +36,7 @@ from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
+from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange
 from rewinddb.model.effect_types import PutRows, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
@@ -54,6 +56,7 @@ from rewinddb.model.origin import (
     first_entry_for_origins,
 )
 from rewinddb.model.selection import TableName
+from rewinddb.model.table_definition import SCHEMA
 from rewinddb.server.jobs.messages import Event
 
 if TYPE_CHECKING:
@@ -62,6 +65,7 @@ if TYPE_CHECKING:
 MAX_SUMMARIES: Final = 1000  # origins that are summarized
 MAX_ADDRESSES: Final = 10_000  # that are counted for a listed ID
 MAX_LISTED: Final = 20  # queries that are described one by one
+OF_DATA: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)
 NO_WRITES: Final = UnselectedWrites(rows=0)
 
 
@@ -155,6 +159,8 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         before, between, after: the writes of the same shapes that are not targeted.
         older: the request that completes `before` from a vault.
         sole: see `sole_writes`.
+        leftovers, more_leftovers: the first changes of the selected queries that are no writes to rows, and remain.
+        written_keys: those of the filter's keys that a targeted write has.
     """
 
     log_index: int
@@ -174,6 +180,9 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     after: UnselectedWrites = NO_WRITES
     older: CountOlderWrites | UnsetType = UNSET
     sole: SoleWrites | UnsetType = UNSET
+    leftovers: list[Leftover] = []
+    more_leftovers: int = 0
+    written_keys: frozenset[bytes] = frozenset()
 
 
 @dataclass(slots=True)
@@ -240,11 +249,14 @@ class UndoTargets:
         self._between = 0
         self._before = self._after = NO_WRITES
         self._older: CountOlderWrites | None = None
+        self._catalog_changes = CatalogLeftovers()
+        self._leftovers: list[Leftover] = []
+        self._written_keys: set[bytes] = set()
 
     def read(self, spans: Sequence[HistorySpan], last_index: int, progress: Progress) -> None:
         """Reads the log. Raises NotInLog unless every query ID refers to row writes."""
         origins, first = OriginReader(), first_entry_for_origins(self._filter.first_index)
-        begin = max(first, spans[0].base.log_index)
+        begin, changes = max(first, spans[0].base.log_index), self._catalog_changes
         for span in spans:
             self._available = span.log.ranges
             entries = SummaryReader(
@@ -255,14 +267,19 @@ class UndoTargets:
                 users=None if self._filter.names or self._filter.user is None else [self._filter.user],
                 progress=lambda log_index: progress("log", max(log_index - begin, 0), last_index - begin),
             ).read(span.base.log_index + 1, span.last_index)
-            scan = QueryScan(span.base, entries, origins, self._corrections, first_index=first)
+            scan = QueryScan(
+                span.base, entries, origins, self._corrections, first_index=first, before_effect=changes.before_effect
+            )
             self.replacements.add_tables(scan.catalog)
             with rejecting_malformed_effects():
                 for entry in scan:
                     if entry.catalog_effects:
                         self.replacements.add_entry(entry, scan.catalog)
                         self._selected.clear()
-                    self._match_entry(entry, scan.catalog)
+                    is_selected = self._match_entry(entry, scan.catalog)
+                    if entry.catalog_effects:
+                        changes.end_entry(entry.log_index, self._selects_change if is_selected else None)
+        self._leftovers = changes.find(scan.catalog)
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
@@ -323,13 +340,17 @@ class UndoTargets:
             between=self._between,
             after=self._after,
             older=self._older or UNSET,
+            leftovers=self._leftovers[:MAX_LISTED],
+            more_leftovers=len(self._leftovers[MAX_LISTED:]) + self._catalog_changes.untracked,
+            written_keys=frozenset(self._written_keys),
         )
 
-    def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> None:
-        parts, time_ms = entry.queries, entry.time_ms
+    def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> bool:
+        """Collects the targeted writes of an entry. Returns whether it has a selected query with all its effects."""
+        parts, time_ms, is_selected = entry.queries, entry.time_ms, False
         matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
-            return
+            return False
         position = write_position(entry.log_index, 0)
         for number, (part, names) in enumerate(zip(parts, matches, strict=True)):
             rows = []
@@ -349,6 +370,7 @@ class UndoTargets:
                 self._with_rows.update(names if rows else ())
                 self._named += self._similar.count(part)
                 continue
+            is_selected |= not all(isinstance(one, QueryId) and (one.tables or one.key or one.entries) for one in names)
             targeted: dict[int, SingleRowEffect] = {}
             for name in names:
                 found = self._matching_rows(name, rows, entry.log_index, catalog)
@@ -374,6 +396,14 @@ class UndoTargets:
                     self._unreachable.add(part.query)
             if displayed(part.origin).user == EXPIRY_USER:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
+        return is_selected
+
+    def _selects_change(self, change: CatalogChange, uuid: str) -> bool:
+        """Whether the filter's tables and keys include a change to the catalog."""
+        tables, (database, _, table) = self._filter.tables, change.name.partition(".")
+        names = TableName(database), TableName(database, table.partition(".")[0])
+        is_named = uuid in self._filter.table_uuids or (change.what in OF_DATA and not tables.isdisjoint(names))
+        return not self._filter.keys and (not tables or is_named)
 
     def _is_within(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> bool:
         """Whether writes that an ID covers have the filter's address and period. Records divided queries."""
@@ -495,6 +525,8 @@ class UndoTargets:
     def _touch(self, rows: Iterable[SingleRowEffect], catalog: Catalog, query: QueryId) -> None:
         for effect in rows:
             self.touched.add(effect.key)
+            if self._filter.keys:
+                self._written_keys.add(effect.key)
             if effect.table_id not in self.tables:
                 table = catalog.tables.get(effect.table_id)
                 if table is None:
@@ -528,5 +560,5 @@ class TooLarge(BadSetting):
 def too_large_for_one_entry(limit: str, setting: str) -> TooLarge:
     return TooLarge(
         f"An atomic undo, as atomic queries need it, may write {limit} at most (setting `limits.{setting}`).",
-        "Nothing was changed. Undo fewer queries at a time, newest first, or use `--no-atomic`.",
+        "Undo fewer queries at a time, newest first, or use `--no-atomic`.",
     )

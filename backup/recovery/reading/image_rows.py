@@ -34,6 +34,7 @@ from rewinddb.storage.entry_blocks import entry_blocks, is_reusable
 from rewinddb.storage.layout import prefix_end, table_prefix
 from rewinddb.storage.rocks import RocksReader
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings
+from rewinddb.storage.table_sizes import estimate_row_bytes
 
 SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
 KEYS_PER_READ: Final = 32  # their rows are in memory together
@@ -74,6 +75,10 @@ class ImageRows:
 
     def keys(self, table: TableImage) -> Iterator[bytes]:
         return (key for key, _ in self.scan(table))
+
+    def row_bytes(self, table: TableImage) -> int:
+        """The size of a table's rows, uncompressed. It may be an estimate."""
+        return table.row_bytes
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         """Returns the encoded `storage/entry_blocks` of an index, or None if it has none."""
@@ -171,6 +176,11 @@ class CheckpointRows(ImageRows):
         prefix = table_prefix(table.table_id)
         with blaming_checkpoint(self.folder.name):
             yield from ((key[len(prefix) :], row) for key, row in scan(reader, prefix, prefix_end(prefix)))
+
+    def row_bytes(self, table: TableImage) -> int:
+        reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
+        with blaming_checkpoint(self.folder.name):
+            return estimate_row_bytes(reader, table.table_id, table.rows)
 
     def entries(self, table: TableImage, index_id: int) -> Iterator[bytes] | None:
         reader = self._index_reader = self._index_reader or CheckpointReader(self.folder)

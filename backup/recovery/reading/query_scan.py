@@ -9,7 +9,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, dropped_by, table_name
-from rewinddb.model.catalog import Table
+from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import CatalogChange, ChangeDescriber
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, packed_contents
@@ -49,6 +49,7 @@ class QueryScan:
     Args:
         origins: shared by consecutive scans, since one may define the origins that the next uses.
         first_index: earlier entries have no `queries`.
+        before_effect: receives each catalog effect with the catalog before it.
     """
 
     def __init__(
@@ -60,7 +61,9 @@ class QueryScan:
         *,
         first_index: int = 0,
         describe_changes: bool = False,
+        before_effect: Callable[[Catalog, Effect], None] = lambda catalog, effect: None,
     ) -> None:
+        self._before_effect = before_effect
         self.walk = LogWalk(base, entries, expand_rows=False)
         self.walk.before = self._before_catalog_effect
         self.catalog = self.walk.catalog
@@ -89,6 +92,7 @@ class QueryScan:
 
     def _before_catalog_effect(self, log_index: int, effect: Effect) -> None:
         catalog = self.catalog
+        self._before_effect(catalog, effect)
         if self._describe_changes:
             self._describer.add(catalog, effect)
         for table in dropped_by(catalog, effect):

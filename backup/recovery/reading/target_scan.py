@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from msgspec import Struct, ValidationError
 
@@ -24,7 +24,7 @@ from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import decode_stored, written_tables
-from rewinddb.model.effect_types import DropTable, ReviveTable
+from rewinddb.model.effect_types import DropTable, RawEffect, ReviveTable, RowEffect
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.scratch_databases import is_scratch
@@ -60,6 +60,7 @@ class TargetScan:
         catalog_buckets: buckets of entries that change the catalog.
         last_written: table_id -> the last entry that changed its rows, for tables written since the base backup.
         logged_rows: table_id -> an estimate of the row writes that a replay of that table has to read.
+        logged_bytes: the same in bytes.
     """
 
     state: LogWalk
@@ -69,6 +70,7 @@ class TargetScan:
     last_written: dict[int, int] = field(default_factory=dict)
     logged_rows: dict[int, int] = field(default_factory=dict)
     revived: set[int] = field(default_factory=set)
+    logged_bytes: dict[int, int] = field(default_factory=dict)
 
     def unreachable_tables(self) -> dict[int, str]:
         """Names the revived tables whose rows are neither in the base backup nor in the log, as with a partial one."""
@@ -115,6 +117,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
     catalog_buckets: set[int] = set()
     last_written: dict[int, int] = {}
     logged_rows: Counter[int] = Counter()
+    logged_bytes: Counter[int] = Counter()
     first_index = source.plan.image.log_index + 1
 
     def needs(run: KeyFilter) -> bool:
@@ -124,6 +127,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 touched.setdefault(table_id, set()).update(buckets)
                 skipped_writes[table_id] = log_index
                 logged_rows[table_id] += run.size // LOGGED_ROW_BYTES
+                logged_bytes[table_id] += run.size
         return False
 
     skipped_writes: dict[int, int] = {}
@@ -136,6 +140,8 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 touched.setdefault(table_id, set()).add(step.log_index // BUCKET_ENTRIES)
                 last_written[table_id] = step.log_index
                 logged_rows[table_id] += len(step.effects)
+            for effect in cast("list[RawEffect]", list(filter(RowEffect.includes, step.effects))):
+                logged_bytes[effect[1]] += sum(len(part) for part in effect[2:4] if part.__class__ is bytes)
             for drop in DropTable.among(step.effects):
                 dropped.add(drop.table_id)
                 revived.discard(drop.table_id)
@@ -144,7 +150,7 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 dropped.discard(revival.table_id)
         for table_id, log_index in skipped_writes.items():
             last_written[table_id] = max(last_written.get(table_id, 0), log_index)
-        return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows, revived)
+        return TargetScan(walk, touched, dropped, catalog_buckets, last_written, logged_rows, revived, logged_bytes)
 
 
 def unwritten_tables(log: Log, table_ids: Collection[int], first: int, last: int) -> set[int]:

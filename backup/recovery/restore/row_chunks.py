@@ -29,7 +29,7 @@ from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.model.formatting import format_size
 from rewinddb.model.packed_rows import compress_rows, encode_rows
 from rewinddb.model.selection import TableName
-from rewinddb.server.data.disk_space import measure
+from rewinddb.server.data.disk_space import Space, measure
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
@@ -95,13 +95,34 @@ def table_chunks(
     return total, chunks()
 
 
+def estimate_room(
+    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
+) -> int:
+    """Returns about the most disk space that copies of the tables need. Raises DiskFull as a restore would.
+
+    The estimate ignores compression, and counts each version of a row. The rows are read only if it is too large.
+    """
+    table_ids = {table.table_id for table in tables}
+    images = [image for image in source.plan.image.tables if image.table_id in table_ids]
+    needed = 2 * (sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids))
+    space = _measure(scratch)
+    if space.fits_scratch(needed):
+        return needed
+    table_chunks(source, scan, tables, scratch, progress, checks_room=True)
+    return space.spare_bytes
+
+
+def _measure(scratch: Path) -> Space:
+    return measure(next(folder for folder in scratch.parents if folder.exists()))
+
+
 def _check_room(scratch: Path, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]) -> None:
     """Raises DiskFull unless `size` bytes and the rebuilt rows fit twice: into the log, and into storage.
 
     A restore that fails midway leaves its log, which the history must keep. The files in `scratch` may also have other
     tables and deleted rows, so if they seem too large, the rows are measured.
     """
-    space = measure(next(folder for folder in scratch.parents if folder.exists()))
+    space = _measure(scratch)
     if space.fits_scratch(2 * (size + sum(file.stat().st_size for file in scratch.glob("*.sst")))):
         return
     rows = 0

@@ -6,6 +6,8 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final
 
+from msgspec import UNSET
+
 from rewinddb.backup.service.erasure.related_tables import Coverage, Relation, TableGraph
 from rewinddb.backup.service.erasure.request import ErasedTable, ErasureJob
 from rewinddb.model.documents import replace
@@ -85,7 +87,8 @@ class Findings:
             versions=[by_key[key] for key in self._keys],
             not_there=[at for at, key in enumerate(self._keys) if key not in existing],
             erased_before=erased_before,
-            warnings=[*_unknown_warnings(job, unknown), *sorted(set(self._spared_warnings(job)))],
+            warnings=sorted(set(self._spared_warnings(job))),
+            incomplete=list(_describe_unknown(job, unknown)) or UNSET,
         )
 
     def _tables(self, rows: Mapping[int, int], versions: Mapping[int, int]) -> list[ErasedTable]:
@@ -122,12 +125,12 @@ class Findings:
                 yield f"{latest.name} before it was restored {why}, and keeps the past of its rows."
 
 
-def _unknown_warnings(job: ErasureJob, positions: Sequence[int]) -> Iterator[str]:
+def _describe_unknown(job: ErasureJob, positions: Sequence[int]) -> Iterator[str]:
     """The row must not hold keys, so this names their positions, counting from 1."""
     if positions:
         shown = ", ".join(str(at + 1) for at in positions[:SHOWN_POSITIONS])
         more = ", ..." if len(positions) > SHOWN_POSITIONS else ""
         yield (
             f"{job.table} has no version of {plural(len(positions), 'key')} in the available history (number "
-            f"{shown}{more} of the request). Check the spelling and the type."
+            f"{shown}{more} of the request). Check the spelling and the type, and erase again."
         )

@@ -9,14 +9,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from rewinddb.backup.service.documents import check_key_and_name
-from rewinddb.backup.service.restore.request import parse_keys
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.features import ERASURE
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.selection import SYSTEM_DATABASE, parse_name
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import JobDocument, JobQueue
+from rewinddb.server.jobs.queue import JobQueue, RepairJob
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
@@ -48,7 +46,7 @@ class Remainder(Document, frozen=True, kw_only=True):
     not_before: Timestamp | None = None
 
 
-class ErasureJob(JobDocument, frozen=True, kw_only=True):
+class ErasureJob(RepairJob, frozen=True, kw_only=True):
     """A row of `rethinkdb.erasures`. `log_index` is set once the rows are erased.
 
     Attributes:
@@ -103,15 +101,16 @@ def parse_erasure(
     """Returns the job, its keys, and whether the insert waits for it. Raises BadSetting or ReqlError."""
     fields = RowParser(ERASURES.name, row)
     fields.any("id")
-    table, keys = fields.text("table"), parse_keys(fields, MAX_KEYS)
+    selection = fields.selection("table", "keys", max_keys=MAX_KEYS)
+    names, keys = selection.names, selection.keys
     is_dropped = fields.flag("dropped", default=False)
-    if table is None or (keys is None and not is_dropped):
+    if names is None or (keys is None and not is_dropped):
         raise refuse("An erasure requires a `table` and its `keys`.")
-    name, purge = parse_name(table), fields.flag("purge", default=is_dropped)
+    name, purge = names[0], fields.flag("purge", default=is_dropped)
     if is_dropped and (keys is not None or not purge):
         raise refuse("An erasure of `dropped` tables has no `keys`, and is always a `purge`.")
-    if (name.table is None and not is_dropped) or name.database == SYSTEM_DATABASE:
-        raise refuse(f"`table` must be DATABASE.TABLE, not {table!r}.")
+    if name.table is None and not is_dropped:
+        raise refuse(f"`table` must be DATABASE.TABLE, not {str(name)!r}.")
     encoded = list(map(primary_key_bytes, keys or ()))
     job = ErasureJob(
         id=key,

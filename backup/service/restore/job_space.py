@@ -37,6 +37,17 @@ def missing_bytes(space: Space, usage: DiskUsage, size: int, written: int, freed
     return max(0, pending + max(floor - freed, levels.reserve) - space.free_bytes - usage.routine_bytes)
 
 
+def require_room(folder: Path, usage: DiskUsage, size: int) -> int:
+    """Returns the space that `size` bytes of rows and their log need. Raises DiskFull if that would cost history."""
+    if size > SMALL_BYTES and (missing := missing_bytes(measure(folder), usage, size, 0, 0)):
+        raise DiskFull(
+            f"The rows and their log need about {format_size(COPIES * size)} of disk space, which is "
+            f"{format_size(missing)} more than the server can spare without deleting history.",
+            "Free some space, enlarge the disk, or select fewer rows.",
+        )
+    return COPIES * size
+
+
 class JobSpace:
     """The disk space of the rows that one job writes. `scratch` is its own directory."""
 

@@ -30,7 +30,7 @@ from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, 
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import JobDocument, JobQueue
+from rewinddb.server.jobs.queue import JobQueue, RepairJob
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
@@ -59,7 +59,7 @@ class TablePreview(Document, frozen=True, kw_only=True, rename={"source": "from"
     deleted: int
 
 
-class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"}):
+class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"}):
     """A row of `rethinkdb.restores`.
 
     Attributes:
@@ -72,6 +72,7 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
         effects: the outcome of a dry run, or what is written to that cluster.
         revived: those of the `restored` tables that were kept, so that no rows were copied.
         unchanged: those that nothing had changed since the target, and that stayed in place.
+        disk_bytes: for a dry run, about the most disk space that the rows and their log need.
         not_there: the `keys` that had no document at the target.
     """
 
@@ -102,6 +103,7 @@ class RestoreJob(JobDocument, frozen=True, kw_only=True, rename={"renames": "as"
     effects: list[TablePreview] | UnsetType = UNSET
     not_there: list[Any] | UnsetType = UNSET
     into: str | UnsetType = UNSET
+    disk_bytes: int | UnsetType = UNSET
 
     @property
     def remote_tables(self) -> list[str]:
@@ -154,14 +156,12 @@ def parse_restore(
     fields.any("id")
     undrop = fields.text("undrop")
     to = _recovery_target(fields.any("to"), undrop, now_ms)
-    databases, tables = fields.names("databases", "database"), fields.names("tables", "table")
+    selection = fields.selection("databases", "tables", "keys", max_keys=MAX_KEYS)
+    databases, tables = selection.databases, selection.tables
     if undrop is not None:
-        if databases or tables:
+        if selection.names:
             raise refuse("`undrop` cannot be combined with `databases` or `tables`.")
         (tables if "." in undrop else databases).append(undrop)
-    for name, is_table in [*((name, False) for name in databases), *((name, True) for name in tables)]:
-        if (parse_name(name).table is not None) != is_table:
-            raise refuse(f"`{name}` is not of the form {'DATABASE.TABLE' if is_table else 'DATABASE'}.")
     job = RestoreJob(
         id=key,
         name=fields.text("name") or f"restore-{now_ms}",
@@ -175,7 +175,7 @@ def parse_restore(
         databases=databases,
         tables=tables,
         renames=_renames(fields.any("as")),
-        keys=parse_keys(fields, MAX_KEYS),
+        keys=list(selection.keys or ()) or None,
         replace=fields.flag("replace", default=False),
         dry_run=fields.flag("dry_run", default=False),
         **{name: fields.text(name, "") for name in Affixes._fields},
@@ -230,21 +230,6 @@ def _renames(given: Any) -> dict[str, str]:
         raise refuse("`as` must map old names to new ones: {'db': 'db2'} or {'db.table': 'db.table2'}.")
     Renames.parse(f"{old}={new}" for old, new in given.items())
     return given
-
-
-def values_of(fields: RowParser, name: str, single: str) -> list[Any] | None:
-    """Reads a list from the field `name` and from its singular form `single`. Returns None if neither is given."""
-    many, one = fields.any(name), fields.any(single)
-    if many is None and one is None:
-        return None
-    return [*(many if isinstance(many, list) else [] if many is None else [many]), *([] if one is None else [one])]
-
-
-def parse_keys(fields: RowParser, max_keys: int) -> list[Any] | None:
-    keys = values_of(fields, "keys", "key")
-    if keys is not None and not 0 < len(keys) <= max_keys:  # an empty list must not stand for all rows
-        raise refuse(f"`keys` must be 1 to {max_keys} primary keys.")
-    return keys
 
 
 @dataclass(frozen=True, slots=True)
@@ -303,6 +288,12 @@ def refuse_taken_names(taken: Sequence[TableToRestore]) -> None:
             f"Table {name} already exists{more}.",
             f"Restore it under another name with `as` ({source}={name}_old), or overwrite it with `replace`.",
         )
+
+
+def describe_missing_keys(table: str, count: int) -> list[str]:
+    """For `RepairJob.incomplete`. It names no key, since an erasure removes those only from `not_there`."""
+    advice = f"Check their spelling and type, or find an earlier version with `rewinddb history {table} KEY`."
+    return [f"{table} had no row for {count} of the keys at the recovery target. {advice}"] if count else []
 
 
 def find_table(catalog: Catalog, name: TableName) -> Table | None:

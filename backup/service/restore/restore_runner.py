@@ -39,6 +39,7 @@ from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
     TableToRestore,
+    describe_missing_keys,
     find_table,
     restore_origin,
     validate_tables,
@@ -244,7 +245,7 @@ class RestoreRunner:
                 row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
             row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
             read = await receiver.result()
-            notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None)
+            notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None, stored.stays)
             row = replace(
                 row,
                 log_index=read.log_index,
@@ -260,6 +261,8 @@ class RestoreRunner:
                     *await self._in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
+                incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
+                disk_bytes=read.disk_bytes if row.dry_run else UNSET,
                 phase=None,
             )
             if tables is not None:
@@ -359,10 +362,11 @@ class RestoreRunner:
     async def _restore_documents(
         self, job: Job[RestoreJob], row: RestoreJob, target: TableToRestore, documents: Sequence[PastDocument]
     ) -> RestoreJob:
-        """Restores single documents. Those that did not exist at the target are left alone and reported."""
+        """Restores single documents. A key without one at the target makes the job incomplete."""
         rows, query = _encoded(documents), restore_origin(row, [target])
         missing = [document.key for document in documents if document.row is None]
         row = replace(row, rows=len(rows), bytes=sum(len(text) for _, text in rows), not_there=missing)
+        row = replace(row, incomplete=describe_missing_keys(str(target.name), len(missing)) or UNSET)
         return await self._in_fiber(lambda: put_documents(self._data, target, rows, query, job, row))
 
     async def _in_fiber(self, work: Callable[[], T]) -> T:

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import filterfalse
 from statistics import fmean
 from typing import Any, Final, NamedTuple, Protocol
 from uuid import uuid4
@@ -42,7 +43,6 @@ from rewinddb.model.table_definition import (
     TableDefinition,
     expiring_notice,
     lifted_notice,
-    pause_effects,
     paused_notice,
 )
 from rewinddb.reql.context.data import CatalogChange, Data
@@ -286,7 +286,6 @@ class TableRestore:
         moved = [target for target in self._targets if not self._stored.stays(target)]
         tables = [self._as_revived(target) or next(copies) for target in moved]
         effects = [revive_effect(table) for table in tables if table.table_id in revived]
-        effects += pause_effects(catalog.tables[one] for one in self._stored.written if one not in revived)
         places = place_tables(catalog, moved, [table.uuid for table in tables], maybe_yield)
         effects += places.new_databases
         applied_index = self._data.applied_index
@@ -351,9 +350,14 @@ def require_features(data: Data, targets: Iterable[TableToRestore]) -> None:
                 raise BadSetting(f"{target.source.name} depends on {feature}. {error.message}") from error
 
 
-def constraint_warnings(catalog: Catalog, targets: Iterable[TableToRestore], are_keys: bool) -> Iterator[str]:
+def constraint_warnings(
+    catalog: Catalog,
+    targets: Iterable[TableToRestore],
+    are_keys: bool,
+    stays: Callable[[TableToRestore], bool] = lambda target: False,
+) -> Iterator[str]:
     """A restored table has its own constraints, with expiry paused. Restored keys are subject to their table's."""
-    for target in targets:
+    for target in filterfalse(stays, targets):
         table, restored = find_table(catalog, target.name), target.source.definition
         present = TableDefinition() if table is None else TableDefinition.of(table)
         if are_keys and present.is_expiring:

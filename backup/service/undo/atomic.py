@@ -6,9 +6,13 @@ limits, and starts over if one of its rows is written meanwhile.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, compress
 from typing import Final
+
+from msgspec import UNSET
 
 from rewinddb.backup.recovery.queries.row_histories import decode_history
 from rewinddb.backup.recovery.queries.undo_targets import TooLarge, too_large_for_one_entry
@@ -36,11 +40,10 @@ class AtomicUndo(RowUndo):
     _has_taken_all = False
 
     def _undo_all(self) -> None:
-        self._undo_atomically([])
+        self._take_all(iter(self._source.take, None), chunks := list[ReceivedChunk]())
+        self._undo_atomically(chunks)
 
     def _undo_atomically(self, chunks: list[ReceivedChunk]) -> None:
-        """Adds the chunks that it takes to `chunks`."""
-        self._take_all(chunks)
         while chunks:
             try:
                 for chunk in {chunk.table_id: chunk for chunk in chunks}.values():
@@ -56,10 +59,11 @@ class AtomicUndo(RowUndo):
             self._on_rows(self._job.row.rows)
             return
 
-    def _take_all(self, chunks: list[ReceivedChunk]) -> None:
+    def _take_all(self, source: Iterable[ReceivedChunk], chunks: list[ReceivedChunk]) -> None:
+        """Adds the chunks to `chunks`, including the one with which they exceed the limits."""
         limits = self._data.transactions.limits
         rows = size = 0
-        while (chunk := self._source.take()) is not None:
+        for chunk in source:
             chunks.append(chunk)
             rows += len(chunk.keys)
             size += sum(map(len, chunk.rows))
@@ -106,16 +110,16 @@ class AtomicUndo(RowUndo):
             table_id = table.written_id
             written = PreviewBatch(table_id, None) if job.dry_run else data.writing(table_id, self._query)
             batch.add(data, written, table, key, history, result)
-            written.commit(job=partial(self._job_effects, batch))
+            written.commit(job=partial(self._last_effects, batch))
             self._fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
         self._check()
         self._job.row = replace(self._job.row, kept=listed, more_kept=len(kept) - len(listed))
-        batch.done = (chunks[-1].table_id, chunks[-1].keys[-1].hex())
+        batch.done = max(job.done or (0, ""), (chunks[-1].table_id, chunks[-1].keys[-1].hex()))
         return batch
 
-    def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
-        effects = super()._job_effects(batch, catalog)
+    def _last_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
+        effects = self._job_effects(batch, catalog)
         self._job.disable_cancel()
         return effects
 
@@ -139,11 +143,38 @@ class AtomicUndo(RowUndo):
 
 
 class PreferablyAtomicUndo(AtomicUndo):
-    """An undo that is atomic only so that its rows can exchange unique keys. Beyond the limits, it writes batches."""
+    """An undo that is atomic if it fits, so that its rows can exchange unique keys.
+
+    Beyond the limits, it writes batches, and then in one entry the rows that atomic queries wrote.
+    """
 
     def _undo_all(self) -> None:
         taken: list[ReceivedChunk] = []
-        try:
-            self._undo_atomically(taken)
-        except (TooLarge, ReqlResourceLimitError):
-            self._undo_in_batches(chain(taken, () if self._has_taken_all else iter(self._source.take, None)))
+        if self._job.row.done is None:
+            with suppress(TooLarge, ReqlResourceLimitError):
+                self._take_all(iter(self._source.take, None), taken)
+                return self._undo_atomically(taken)
+        self._job.row = replace(self._job.row, holds_rows=True)
+        rest = chain(taken, () if self._has_taken_all else iter(self._source.take, None))
+        self._take_all(self._undo_plain_rows(rest), held := list[ReceivedChunk]())
+        self._job.row = replace(self._job.row, holds_rows=UNSET)
+        self._undo_atomically(held)
+
+    def _pending_keys(self) -> dict[int, bytes]:
+        return dict.fromkeys(super()._pending_keys(), b"")  # a held row may precede `done`
+
+    def _undo_plain_rows(self, chunks: Iterable[ReceivedChunk]) -> Iterator[ReceivedChunk]:
+        """Undoes the rows that no atomic query wrote, and yields the others."""
+        done = self._job.row.done or (0, "")  # a resumed undo receives all rows again
+        for chunk in chunks:
+            has_units = [bool(units_of(decode_history(row))) for row in chunk.rows]
+            is_pending = [
+                not one and (chunk.table_id, key.hex()) > done for key, one in zip(chunk.keys, has_units, strict=True)
+            ]
+            self._undo_in_batches([_part(chunk, is_pending)])
+            if any(has_units):
+                yield _part(chunk, has_units)
+
+
+def _part(chunk: ReceivedChunk, selected: list[bool]) -> ReceivedChunk:
+    return chunk._replace(keys=list(compress(chunk.keys, selected)), rows=list(compress(chunk.rows, selected)))

@@ -16,7 +16,7 @@ from msgspec import UNSET, UnsetType
 from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
 from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
 from rewinddb.backup.service.documents import check_key_and_name
-from rewinddb.backup.service.restore.request import find_table, parse_keys, values_of
+from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.vaults.planning.recovery_target import check_time_range, parse_recovery_target
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Table
@@ -24,8 +24,6 @@ from rewinddb.model.datum_types import TIME
 from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
-from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import QueryId
 from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
@@ -34,12 +32,11 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import latest_successor
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
-from rewinddb.server.jobs.queue import ACTIVE, JobDocument, JobQueue
+from rewinddb.server.jobs.queue import ACTIVE, JobQueue, RepairJob
 from rewinddb.server.jobs.table import job_table
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
 
-MAX_QUERIES: Final = 1000
 MAX_KEYS: Final = 1000
 MAX_SELECTED_FIELDS: Final = 200
 MAX_FIELD_NAME: Final = 1000  # characters
@@ -90,7 +87,7 @@ class EquivalentRestore(Document, frozen=True, kw_only=True):
     to: str
 
 
-class UndoJob(JobDocument, frozen=True, kw_only=True):
+class UndoJob(RepairJob, frozen=True, kw_only=True):
     """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address` and a period.
 
     Attributes:
@@ -99,7 +96,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         overwrite, delta: see `undo_row`.
         only_fields, ignore_fields: see `FieldSelection`.
         value_json: see `WriteSelection`.
-        atomic: whether it is one log entry, in which atomic queries are units. None: if it selects such a query.
+        atomic: whether it is one log entry. Unless it is false, each atomic query is reverted whole or not at all.
         kept, more_kept: the first atomic queries that are not reverted, and the number of others.
         undo: its own query ID.
         taken_back, more_queries: the first queries that it reverts, and the number of others.
@@ -108,6 +105,10 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         writes_before, writes_after: those of the same shapes, or of a proxied table, outside the selection.
         skipped: `RowHistory.skip_reason` -> rows that stay as they are, and do not count as `unchanged`.
         partly_skipped: the same for rows that count as `changed`.
+        partly_reverted: the `changed` rows in which a conflict or one of `counters` left another field as it is.
+        changed_tables: the rows that it changed, inserted or deleted, by the present name of their table.
+        not_written: the positions of the `keys` that none of the selected queries wrote to.
+        disk_bytes: for a dry run, about the disk space that the rows and their log need.
         blocked: the `unchanged` rows that a conflict, a kept query or one of `counters` left so.
         equivalent_restore: for a dry run, as long as nobody writes to the table.
         written_values: for a dry run, the most frequent ones of each field.
@@ -115,6 +116,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
         counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
+        holds_rows: whether the rows of atomic queries before `done` are still to be undone.
         done: (table ID, key in hex) of the last row processed.
         source: the URL of the proxied cluster, once an undo `is_of_period` has been accepted for it.
         reverted: see `encode_reverted`. Only the log needs it.
@@ -152,6 +154,10 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     deleted: int = 0
     unchanged: int = 0
     blocked: int = 0
+    partly_reverted: int = 0
+    changed_tables: dict[str, int] = {}
+    not_written: list[int] | UnsetType = UNSET
+    disk_bytes: int | UnsetType = UNSET
     skipped: dict[str, int] = {}
     partly_skipped: dict[str, int] = {}
     writes_before: UnselectedWrites | UnsetType = UNSET
@@ -165,6 +171,7 @@ class UndoJob(JobDocument, frozen=True, kw_only=True):
     conflicts: list[FieldSample] = []
     counters: dict[str, int] | UnsetType = UNSET
     warnings: list[str] = []
+    holds_rows: bool | UnsetType = UNSET
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET
     source: str | UnsetType = UNSET
@@ -248,14 +255,13 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     fields = RowParser(UNDOS.name, row)
     fields.any("id")
     is_atomic = fields.flag("atomic", default=False)
-    queries = [str(QueryId.parse(name)) for name in _queries(fields)]
-    user, address = fields.text("user"), fields.text("address")
+    selected = fields.selection("queries", "user", "address", "tables", "keys", max_keys=MAX_KEYS)
+    queries, tables = (list(map(str, names or ())) for names in (selected.queries, selected.names))
+    user, address = selected.user, selected.address
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
-    tables = [str(parse_name(name)) for name in fields.names("tables", "table")]
     if queries:
         if user:
             raise refuse("`queries` cannot be combined with a user, because an ID already determines that.")
-        address = address or None
     elif not user and not address and (since is None or not tables):
         raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
@@ -287,21 +293,18 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         ignore_fields=_selected_fields(fields, "ignore_fields"),
         value_json=_value_json(fields.any("value_json")),
         tables=tables,
-        keys=parse_keys(fields, MAX_KEYS) or [],
+        keys=list(selected.keys or ()),
         keep_conflicts=fields.flag("keep_conflicts", default=False),
         atomic=None if row.get("atomic") is None else is_atomic,
     )
     waits = fields.flag("wait", default=False)
     fields.end()
-    # Encoding raises for an invalid key, so that the insert fails instead of the job.
-    for row_key in job.keys:
-        primary_key_bytes(row_key)
     if job.is_of_period and (len(tables) > 1 or "." not in tables[0] or job.into or job.atomic):
         raise refuse("Without `queries`, a `user` or an `address`, an undo takes one table, and no `into` or `atomic`.")
     if EVERYTHING in job.delta:
         raise refuse("`delta` takes the names of counters; '*' is not one.")
     # A caller that has computed an empty list means no field, but a job with an empty list reverts all of them.
-    if row.get("only_fields") == []:
+    if "only_fields" in row and not job.only_fields:
         raise refuse("`only_fields` is empty. Name a field, or leave it out to revert all fields.")
     if job.value_json and len(job.only_fields) != 1:
         raise refuse("`value_json` requires exactly one name in `only_fields`.")
@@ -325,13 +328,6 @@ def restrict_to_user(job: UndoJob, undos: Iterable[UndoJob]) -> UndoJob:
     if job.user not in (None, user) or job.is_of_period:
         raise refuse(f"Only `{ADMIN}` may undo queries of others.")
     return replace(job, user=user)
-
-
-def _queries(fields: RowParser) -> list[str]:
-    names = [str(name) if name.__class__ is int else name for name in values_of(fields, "queries", "query") or ()]
-    if not all(isinstance(name, str) for name in names) or len(names) > MAX_QUERIES:
-        raise refuse(f"`queries` must be up to {MAX_QUERIES} query IDs, such as '48210'.")
-    return list(dict.fromkeys(names))
 
 
 def _time(given: Any, field: str, now_ms: int) -> int | None:

@@ -40,6 +40,9 @@ class UndoTotals:
         self._selection = job.field_selection
         self._resolves_conflicts = bool(job.overwrite or job.delta)
         self._blocked = job.blocked
+        self._partly_reverted = job.partly_reverted
+        self._changed_tables = Counter(job.changed_tables)
+        self._bytes = job.bytes
         self._skipped = Counter(job.skipped)
         self._partly_skipped = Counter(job.partly_skipped)
         self._left_out = Counter(job.left_out)
@@ -59,6 +62,7 @@ class UndoTotals:
         # its price, it is changed, and also partly skipped.
         reason = history.skip_reason(self._selection)
         if kind != "unchanged":
+            self._partly_reverted += kind == "changed" and (is_blocked or history.has_kept_unit)
             if reason is not None:
                 self._partly_skipped[reason] += 1
         elif reason is not None:
@@ -67,6 +71,11 @@ class UndoTotals:
         elif is_blocked or history.has_kept_unit:
             self._blocked += 1
         self.counts[kind] += 1
+
+    def count_write(self, table: str, size: int) -> None:
+        """Counts a row that the undo writes, with its key."""
+        self._changed_tables[table] += 1
+        self._bytes += size
 
     def count_skipped(self, table: str, rows: int) -> None:
         """Counts rows that are skipped because their table is gone."""
@@ -126,7 +135,10 @@ class UndoTotals:
             inserted=self.counts["inserted"],
             deleted=self.counts["deleted"],
             unchanged=self.counts["unchanged"],
+            bytes=self._bytes,
             blocked=self._blocked,
+            partly_reverted=self._partly_reverted,
+            changed_tables=dict(self._changed_tables),
             skipped=dict(self._skipped),
             partly_skipped=dict(self._partly_skipped),
             counters=dict(self.counters.most_common(MAX_FIELDS)) or UNSET,

@@ -10,8 +10,7 @@ from __future__ import annotations
 import logging
 import secrets
 import sys
-from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -20,31 +19,32 @@ from msgspec import UNSET
 from twisted.internet.defer import CancelledError
 
 from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
-from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter, WrittenTable
+from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
+from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
-from rewinddb.backup.service.table_successors import readable_uuids, successors, uuids_named
+from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.equivalent_restore import cheaper_undo_advice, equivalent_restore
+from rewinddb.backup.service.undo.findings import expired_tables, with_findings
 from rewinddb.backup.service.undo.request import UndoJob, check_table_permissions, undo_text
-from rewinddb.backup.service.undo.unselected import unselected_warnings
 from rewinddb.backup.service.undo.writing import RowUndo, UndoInput, current_table, current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import BadSetting, NoScratchSpace, ReqlOpFailedError
 from rewinddb.model.features import ATOMIC_QUERIES
-from rewinddb.model.formatting import format_time, plural
+from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
 from rewinddb.model.selection import TableName, parse_name
-from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
+from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.historical_permissions import HistoricalTable, describe_unreadable_past, first_readable_index
@@ -68,12 +68,10 @@ PHASES: Final = {
 MAX_VAULT_SEARCH_S: Final = 30  # for which a repair may wait for a vault that it does not need
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
-MAX_LISTED_TABLES: Final = 10  # in a warning
 PROXIED_WARNING: Final = (
     "Writes to the proxied cluster have no user or address, and are left alone. To undo those, give only a table and "
     "a period."
 )
-WIDENED_WARNING: Final = "An ID selects only a part of an atomic query. The undo covers all rows of that query."
 
 
 class UndoRunner:
@@ -169,16 +167,16 @@ class UndoRunner:
 
             def on_rows(rows: int) -> None:
                 job.row = replace(job.row, phase="previewing" if row.dry_run else "undoing")
-                job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, 0)
+                job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, job.row.bytes)
 
             check()
             _check_filter(row, found, request.successors, ports.data.catalog)
             restore = equivalent_restore(row, found, ports.data.catalog, ports.data.count)
             job.row = replace(job.row, equivalent_restore=restore if restore and row.dry_run else UNSET)
             found = await self._with_older_writes(job, found)
-            job.row = _with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
+            job.row = with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
             if found.changes:
-                expired = _expired_tables(row, found)
+                expired = expired_tables(row, found)
                 # Applications keep writing while the worker reads:
                 #
                 #     bad query ──── later writes ──── found.log_index ──── more writes ──── the undo's write
@@ -200,6 +198,9 @@ class UndoRunner:
                     if later.written_tables:
                         job.row = replace(job.row, equivalent_restore=UNSET)
             await receiver.result()
+            if row.dry_run:
+                needed = require_room(self._history.scratch_dir, self._history.disk_usage, job.row.bytes)
+                job.row = replace(job.row, disk_bytes=needed)
         except WorkerFailed as error:
             if error.kind == NoScratchSpace.__name__:
                 error.hint = f"{error.hint} {cheaper_undo_advice(restore)}"
@@ -225,8 +226,10 @@ class UndoRunner:
 
 def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:
     """In batches, a row can be refused for a unique key that a later row of the same undo gives up."""
-    if row.atomic or found.has_units:
+    if row.atomic:
         return AtomicUndo
+    if found.has_units:
+        return PreferablyAtomicUndo
     # If a query has swapped the emails of two rows, neither can be reverted first, but both can at once.
     is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
     tables = current_tables(data.catalog, found.tables.values())
@@ -239,12 +242,6 @@ def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[
     return PreferablyAtomicUndo
 
 
-def _expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
-    """Returns the tables whose expiry the undo pauses."""
-    may_pause = row.into is None and row.requested_by == ADMIN
-    return [found.tables[table_id] for table_id in found.expired_tables] if may_pause else []
-
-
 def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int], catalog: Catalog) -> None:
     """Raises BadSetting if the filter's `user`, `tables` or `keys` look mistyped or ambiguous."""
     tables = found.tables
@@ -253,9 +250,9 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
             raise BadSetting(f"There is no table or database {name} that the queries could have written to.")
         if name.table is not None and (named := find_table(catalog, name)) is not None:
-            meant = [current_table(catalog, one) for one in tables.values() if one.name == name]
+            namesakes = [current_table(catalog, one) for one in tables.values() if one.name == name]
             is_written = any(current_table(catalog, one) is named for one in tables.values())
-            if not is_written and (renamed := sorted({catalog.name_of(one) for one in meant if one})):
+            if not is_written and (renamed := sorted({catalog.name_of(one) for one in namesakes if one})):
                 raise BadSetting(
                     f"The queries wrote to the table that is now {', '.join(renamed)}. {name} is another table.",
                     f"Name {renamed[0]} to revert the writes there.",
@@ -276,98 +273,6 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     if row.keys and len({present.get(past_table.uuid, past_table.uuid) for past_table in tables.values()}) > 1:
         names = ", ".join(sorted(set(map(str, written))))
         raise BadSetting(f"The queries wrote to these keys in several tables: {names}.", "Name one with `table`.")
-
-
-def _with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_start: str) -> UndoJob:
-    """Returns the job's document with the queries that the worker has found, and with all warnings about them."""
-    unknown = _count_unknown_origin(row, found, catalog)
-    return replace(
-        row,
-        taken_back=found.queries,
-        more_queries=found.more_queries,
-        table_ids=sorted(found.tables),
-        writes_before=found.before,
-        writes_after=found.after,
-        unknown_origin=unknown or UNSET,
-        warnings=[
-            *(_unreachable_warning(name, history_start) for name in found.unreachable),
-            *_warnings(row, found, catalog, unknown),
-        ],
-    )
-
-
-def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog, unknown_origin: int) -> Iterator[str]:
-    yield from map(_unattributed_warning, found.unattributed)
-    yield from map(_divided_warning, found.divided)
-    if not row.tables:
-        yield from _database_warnings(found.tables.values())
-    yield from sorted(set(_renaming_warnings(found.tables.values(), catalog))) if row.into is None else ()
-    if unknown_origin:
-        yield _unknown_origin_warning(unknown_origin)
-    if found.is_widened:
-        yield WIDENED_WARNING
-    yield from _expiry_warnings(row, found, catalog)
-    yield from unselected_warnings(found, catalog)
-
-
-def _renaming_warnings(tables: Iterable[WrittenTable], catalog: Catalog) -> Iterator[str]:
-    """An undo follows a table, whereas the text of a query has the name that the table had then."""
-    for written in tables:
-        if (table := current_table(catalog, written)) and (name := catalog.name_of(table)) != str(written.name):
-            is_taken = find_table(catalog, written.name) is not None
-            other = f" It does not repair the table that is called {written.name} now." if is_taken else ""
-            yield f"The undo writes to {name}, which the queries knew as {written.name}.{other}"
-
-
-def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[str]:
-    paused = {table.table_id for table in current_tables(catalog, _expired_tables(row, found))}
-    for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
-        definition, name = TableDefinition.of(table), catalog.name_of(table)
-        if table.table_id in paused and definition.expiry_index is not None:
-            yield f"The undo pauses row expiry of {name}, which would delete the rows again. {resume_hint(name)}"
-        elif definition.is_expiring:
-            yield expiring_notice(name)
-
-
-def _count_unknown_origin(row: UndoJob, found: TargetsFound, catalog: Catalog) -> int:
-    """Counts only the tables whose past the user may read."""
-    counts = found.unknown_origin
-    visible = counts if row.requested_by == ADMIN else readable_uuids(catalog, row.requested_by)
-    return sum(count for uuid, count in counts.items() if uuid in visible)
-
-
-def _unknown_origin_warning(count: int) -> str:
-    return (
-        f"This undo may be incomplete: it leaves out {plural(count, 'write')} of unknown origin, which an earlier "
-        "version of RewindDB logged in that period. `rewinddb writes` lists their IDs, by which `admin` can undo them."
-    )
-
-
-def _unreachable_warning(name: str, history_start: str) -> str:
-    return (
-        f"This undo is incomplete: query {name} began before the available log, so its earlier writes cannot be "
-        f"reverted. {history_start}"
-    ).rstrip()
-
-
-def _divided_warning(name: str) -> str:
-    return f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
-
-
-def _database_warnings(tables: Iterable[WrittenTable]) -> Iterator[str]:
-    """The text of a query omits its connection's default database, so one shape can cover production and staging."""
-    names = {table.name for table in tables}
-    repeats = Counter(name.table for name in names)
-    if equal := sorted(str(name) for name in names if repeats[name.table] > 1):
-        listed = ", ".join(equal[:MAX_LISTED_TABLES]) + (", ..." if len(equal) > MAX_LISTED_TABLES else "")
-        yield f"This undo covers tables of the same name in several databases: {listed}. `--table` selects one."
-
-
-def _unattributed_warning(name: str) -> str:
-    return (
-        f"The log does not say which query made the writes of {name}, as with an earlier version of RewindDB. "
-        "They may be only a part of a query, or belong to several."
-    )
 
 
 def _history_start(row: UndoJob) -> str:
@@ -400,7 +305,7 @@ def _worker_request(
         archived_index=min((vault.since_index + 1 for vault in VAULTS.all(catalog).values()), default=sys.maxsize),
         selection=row.write_selection,
         successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
-        done=None if row.done is None else (row.done[0], bytes.fromhex(row.done[1])),
+        done=None if row.done is None or row.holds_rows else (row.done[0], bytes.fromhex(row.done[1])),
     )
 
 

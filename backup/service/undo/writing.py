@@ -24,6 +24,7 @@ from rewinddb.backup.service.table_successors import name_of, successor_of
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
+from rewinddb.backup.service.undo.omissions import with_omissions
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample, violation_sample
 from rewinddb.backup.service.undo.written_values import WrittenValues
@@ -32,7 +33,7 @@ from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
-from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection
+from rewinddb.model.field_selection import ALL_FIELDS
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.provenance import Source
 from rewinddb.model.table_definition import pause_effects
@@ -131,8 +132,10 @@ class UndoBatch:
             self.totals.counters.update(undone.counters)
         for conflict in undone.conflicts:
             self.add_conflict(table, conflict_sample(table.name, key, conflict))
-        if self._job.dry_run and row != now:
-            self.totals.record_preview(table.name, key, history, row)
+        if row != now:
+            self.totals.count_write(self._job.into or table.name, len(key) + len(row or b""))
+            if self._job.dry_run:
+                self.totals.record_preview(table.name, key, history, row)
         is_blocked = undone.is_refused or row is not undone.row or bool(undone.conflicts or undone.counters)
         self.totals.count_row(change_kind(now, row), history, is_blocked)
 
@@ -193,12 +196,8 @@ class RowUndo:
             name = QueryId.parse(row.undo)
             self._query.began(name.entry, name.position)
         self._undo_all()
-        warnings = unmatched_warnings(self._unmatched_fields, self._unmatched_selection)
-        self._job.row = replace(
-            self._job.row,
-            warnings=[*self._job.row.warnings, *warnings],
-            written_values=list(self._written.most_frequent()),
-        )
+        row = with_omissions(self._job.row, self._unmatched_fields, self._unmatched_selection)
+        self._job.row = replace(row, written_values=list(self._written.most_frequent()))
 
     def _undo_all(self) -> None:
         self._undo_in_batches(iter(self._source.take, None))
@@ -348,27 +347,6 @@ class RowUndo:
         if row.into is None:
             return None
         return get_into_table(self._data.catalog, row.into, past_table.primary_key, row.requested_by)
-
-
-def unmatched_warnings(fields: set[str], selection: FieldSelection) -> list[str]:
-    """Describes the field names of a request that matched nothing."""
-    named, ignored = sorted(fields | selection.only), sorted(selection.ignore)
-    return [*map(_unmatched_warning, named), *map(_unmatched_ignore_warning, ignored)]
-
-
-def _unmatched_warning(field: str) -> str:
-    return f"The queries changed no field `{field}` in an existing row, so naming it has no effect. {_name_hint(field)}"
-
-
-def _unmatched_ignore_warning(field: str) -> str:
-    return f"The rows have no field `{field}`, so ignoring it has no effect. {_name_hint(field)}"
-
-
-def _name_hint(field: str) -> str:
-    parent, _, name = field.rpartition(".")
-    if not parent or any(part.isdecimal() for part in field.split(".")):
-        return "Check the name."
-    return f"Check the name. Within an array, it needs the item's position, as in `{parent}.0.{name}`."
 
 
 def change_kind(now: bytes | None, new_row: bytes | None) -> str:

@@ -15,7 +15,7 @@ from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError
 
 from integration.backup.stateful.oracle import require, require_equal
-from integration.kit.vaults import SYSTEM, done
+from integration.kit.vaults import SYSTEM, done, ended
 from integration.kit.waiting import wait_until
 
 NAMES = ("a", "b", "c", "d", "e")
@@ -96,7 +96,7 @@ class History:
             self.run(SHOP.table(old).config().update({"name": new}))
 
     def erase(self, name):
-        done(self.conn, "erasures", table=f"shop.{name}", key=self.rng.randrange(1, 5))
+        ended(self.conn, "erasures", table=f"shop.{name}", key=self.rng.randrange(1, 5))
 
     def restart(self, name):
         self.write(name)

@@ -22,6 +22,7 @@ from integration.backup.stateful.rules.keeping import KeepingRules
 from integration.backup.stateful.rules.lineage import LineageRules
 from integration.backup.stateful.rules.restart import RestartRules
 from integration.backup.stateful.rules.restore import RestoreRules
+from integration.backup.stateful.rules.selections import PurgeRules, SelectionRules
 from integration.backup.stateful.rules.standby import StandbyRules
 from integration.backup.stateful.rules.subscriber import SubscriberRules
 from integration.backup.stateful.rules.time_travel import TimeTravelRules
@@ -38,6 +39,8 @@ GROUPS = {
     "subscriber": SubscriberRules,
     "aging": AgingRules,
     "restore": RestoreRules,
+    "selections": SelectionRules,
+    "purges": PurgeRules,
     "time_travel": TimeTravelRules,
     "branches": BranchRules,
     "vaults": VaultRules,
@@ -51,7 +54,7 @@ GROUPS = {
     "keeping": KeepingRules,
 }
 CRASHING_GROUPS = ("compaction", "interruptions")  # these need the patch `fast_compaction`
-SOLITARY_GROUPS = ("lineage",)  # these cannot be combined with others
+SOLITARY_GROUPS = ("lineage", "purges")  # these cannot be combined with others
 WITH_KEEPING = ("keeping", "clients", "undo", "restore", "time_travel", "erasure", "restart")  # it has its own vault
 DEFAULT_GROUPS = tuple(name for name in GROUPS if name not in (*CRASHING_GROUPS, *SOLITARY_GROUPS, "keeping"))
 BESIDE_CONSTRAINTS = (

@@ -8,12 +8,13 @@ import tempfile
 from contextlib import ExitStack, closing
 from itertools import count
 from pathlib import Path
+from uuid import uuid4
 
 from rethinkdb import r
 from rethinkdb.errors import ReqlRuntimeError
 
 from integration import DEADLINE_S
-from integration.backup.stateful.oracle import ADMIN, USERS, require
+from integration.backup.stateful.oracle import ADMIN, USERS, require, require_equal
 from integration.kit.aging import AgingCluster
 from integration.kit.client_addresses import connect_from
 from integration.kit.clusters import Cluster, branch_port_flags
@@ -23,6 +24,11 @@ from integration.kit.waiting import wait_until
 
 SYSTEM = r.db("rethinkdb")
 POLL_S = 0.02
+PREVIEWED = {
+    "restores": ("restored", "unchanged", "not_there"),
+    "undos": ("changed_tables", "inserted", "changed", "deleted", "partly_reverted", "in_conflict", "left_out"),
+    "erasures": ("rows", "tables", "versions"),
+}
 MEMORY_DISK = Path("/dev/shm")
 
 
@@ -115,15 +121,31 @@ class Server:
         self.aging.wait_until_archived()
         self.wait_for(SYSTEM.table("vaults").filter(r.row["gap"].ne(0)).is_empty())
 
-    def job(self, table, request, user=ADMIN):
+    def job(self, table, request, user=ADMIN, may_be_incomplete=False):
         """Runs a job of a system table and returns its last row. Raises JobFailed."""
+        request = {"id": str(uuid4()), **request}
         try:
             result = self.run(SYSTEM.table(table).insert({**request, "wait": True}, return_changes=True), user)
         except ReqlRuntimeError as error:
             raise JobFailed(error.message) from error
         if result["errors"]:
+            if may_be_incomplete and "The job is incomplete." in result["first_error"]:
+                return self.run(SYSTEM.table(table).get(request["id"]), user)
             raise JobFailed(result["first_error"])
         return result["changes"][0]["new_val"]
+
+    def repair(self, table, request, user=ADMIN, is_complete=None):
+        """Runs a restore, an undo or an erasure after its preview, with which its report must agree. Returns its row.
+
+        is_complete: whether it must succeed or be incomplete, if the model knows.
+        """
+        plan = self.job(table, request | {"dry_run": True}, user)
+        row = self.job(table, request, user, may_be_incomplete=True)
+        require_equal(row["state"] == "successful", "incomplete" not in plan, "outcome", f"success after {plan}")
+        require(is_complete in (None, row["state"] == "successful"), "outcome", f"the job is {row}")
+        previewed = {name: plan[name] for name in PREVIEWED[table] if name in plan}
+        require_equal({name: row[name] for name in previewed}, previewed, "preview", "the job differs from its preview")
+        return row
 
     def cli(self, *arguments):
         """Runs a subcommand and returns its JSON output. Raises JobFailed."""

@@ -32,6 +32,7 @@ CASTS = {
     "aged standby": (["standby"], ("clients", "aging", "erasure")),
     "keeping": (["keeping"], ("clients", "undo", "time_travel")),
     "lineage": (["lineage"], ()),
+    "purges": (["purges"], ("clients",)),
     "compaction": (["compaction"], ("clients", "vaults", "restart")),
     "interruptions": (["interruptions"], ("clients", "vaults")),
 }

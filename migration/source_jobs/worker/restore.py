@@ -18,6 +18,7 @@ from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
     TableToRestore,
+    describe_missing_keys,
     refuse_taken_names,
     rename_tables,
 )
@@ -119,6 +120,7 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
             warnings=warnings,
             not_in_step=[table.gap for table in past if table.gap is not None] or UNSET,
             not_there=UNSET if keys is None else plans[0].not_there,
+            incomplete=describe_missing_keys(str(plans[0].name), len(plans[0].not_there)) or UNSET if keys else UNSET,
         )
         local = [one for one in tables if one.table_id not in chosen]
         new = [plan.name for plan in plans if plan.is_new]

@@ -20,9 +20,10 @@ from rethinkdb.errors import ReqlError
 from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
 from rewinddb.backup.recovery.queries.unselected_writes import UnselectedWrites
 from rewinddb.backup.recovery.reading.restore_plan import suggesting_workarounds
+from rewinddb.backup.service.undo.omissions import with_omissions
 from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.totals import UndoTotals, conflict_sample
-from rewinddb.backup.service.undo.writing import change_kind, unmatched_warnings
+from rewinddb.backup.service.undo.writing import change_kind
 from rewinddb.backup.service.undo.written_values import WrittenValues
 from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
 from rewinddb.migration.replication.worker.address import replication_origin
@@ -135,10 +136,8 @@ class _SourceUndo:
         )
 
     def finish(self) -> UndoJob:
-        warnings = unmatched_warnings(self._unmatched_fields, self._unmatched_selection) if self.job.rows else []
-        return replace(
-            self.job, warnings=[*self.job.warnings, *warnings], written_values=list(self._written.most_frequent())
-        )
+        job = with_omissions(self.job, self._unmatched_fields, self._unmatched_selection) if self.job.rows else self.job
+        return replace(job, written_values=list(self._written.most_frequent()))
 
     def _compute(self, rows: dict[bytes, RecognizedRow]) -> Iterator[tuple[bytes, UndoResult]]:
         """Reads the present rows from the source, and yields what the undo makes of each."""

@@ -65,7 +65,7 @@ def test_differences(source):
     whole = source.ask(SYSTEM.table("differences").get(ends))
     [table] = whole["tables"]
     assert (table["after"], table["inserted"], table["deleted"], table["changed"]) == ("test.t", 1, 1, 0)
-    assert whole == source.ask(SYSTEM.table("differences").get([*ends, []])) | {"id": ends}
+    assert whole == source.ask(SYSTEM.table("differences").get([*ends, {}])) | {"id": ends}
     rows = source.ask(SYSTEM.table("differences").get([*ends, ["test.t"], {"rows": True, "skip": 1, "limit": 1}]))
     assert len(str(rows)) > len(str(whole)) - 200
     assert source.ask(SYSTEM.table("differences").get([ends[0], r.epoch_time(source.now_ms / 1000)]))["tables"] == [
@@ -76,7 +76,7 @@ def test_differences(source):
             source.ask(SYSTEM.table("differences").get(key))
     for page in ({"colour": 1}, {"rows": 1}):
         with pytest.raises(ReqlOpFailedError, match="`rows`"):
-            source.ask(SYSTEM.table("differences").get([*ends, [], page]))
+            source.ask(SYSTEM.table("differences").get([*ends, page]))
     most = history_tables.MAX_ROWS
     for page in (
         {"skip": -1},
@@ -86,8 +86,8 @@ def test_differences(source):
         {"limit": 5 * most + 1},
     ):
         with pytest.raises(ReqlOpFailedError, match="`skip`"):
-            source.ask(SYSTEM.table("differences").get([*ends, [], page]))
-    assert source.ask(SYSTEM.table("differences").get([*ends, [], {"limit": 5 * most}]))["tables"] == whole["tables"]
+            source.ask(SYSTEM.table("differences").get([*ends, page]))
+    assert source.ask(SYSTEM.table("differences").get([*ends, {"limit": 5 * most}]))["tables"] == whole["tables"]
 
 
 @pytest.mark.slow
@@ -175,7 +175,7 @@ PARSERS = {
         ),
         (
             "differences",
-            ["x", "y", [], {"skip": 7, "limit": 0}],
+            ["x", "y", {"skip": 7, "limit": 0}],
             DiffTargets(first="x", second="y", page=DiffPage(7, 0)),
         ),
         ("activity", ["-10m", "latest"], FindActivity(from_ms=3_000_000, to_ms=3_600_000, step_ms=60_000)),
@@ -202,8 +202,13 @@ def test_key_parsing_and_defaults(table, key, expected):
         ("history", ["a", "b", 1, {"limits": 1}], "limits"),
         ("differences", ["x", 5], "get"),
         ("differences", [5, "y"], "get"),
-        ("differences", ["x", "y", [], {"limit": 1.5}], "0 to 1000"),
-        ("differences", ["x", "y", [], {"limit": "5"}], "0 to 1000"),
+        ("differences", ["x", "y", {"limit": 1.5}], "0 to 1000"),
+        ("differences", ["x", "y", {"limit": "5"}], "0 to 1000"),
+        ("differences", ["x", "y", []], "`tables` is empty"),
+        ("differences", ["x", "y", {"tables": None}], "`tables` is empty"),
+        ("writes", ["-1h", "latest", {"tables": []}], "`tables` is empty"),
+        ("writes", ["-1h", "latest", {"table": "a.b", "key": None}], "`key` is empty"),
+        ("writes", ["-1h", "latest", {"user": ""}], "`user` is empty"),
         ("activity", ["-10m", "latest", 60, 1], "get"),
         ("activity", ["-10m", "index:5"], "two times"),
     ],

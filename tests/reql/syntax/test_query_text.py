@@ -13,6 +13,7 @@ from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import OriginReader
+from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_text import MAX_CHARACTERS, ShapeTexts, query_text
 from rewinddb.reql.syntax.shapes import lift
 from tests.reql.conftest import SmallWorld
@@ -160,3 +161,15 @@ def test_single_row_and_array_have_different_texts() -> None:
         f"{ITEMS}.insert([...])",
         f"{ITEMS}.insert({{...}})",
     ]
+
+
+def test_text_names_a_default_database_other_than_test():
+    raw = [Term.DELETE, [[Term.TABLE, ["orders"]]]]
+    texts = [ShapeTexts(raw, default_db=name).of(()) for name in ("test", "prod")]
+    assert texts == ['r.table("orders").delete()', 'r.db("prod").table("orders").delete()']
+
+
+def test_shortened_texts_of_two_default_databases_differ():
+    other = [Term.DELETE, [[Term.TABLE, [[Term.DB, ["x" * 60]], "y" * 60]]]]
+    raw = [Term.MAKE_ARRAY, [other, other, [Term.DELETE, [[Term.TABLE, ["orders"]]]], other]]
+    assert len({ShapeTexts(raw, default_db=name).of(()) for name in ("test", "prod", "staging")}) == 3

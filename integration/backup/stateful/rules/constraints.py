@@ -230,7 +230,7 @@ class ConstraintRules(Machine):
         self.log(f"restore the keys {keys} of a.c to {target}")
         rows = self.table.rows | {key: past[key] for key in keys if key in past}
         try:
-            self.server.job("restores", {"table": self.table.full_name, "to": target, "keys": keys})
+            self.server.repair("restores", {"table": self.table.full_name, "to": target, "keys": keys})
         except JobFailed as error:
             require(not self.allows(rows), "restore-failed", str(error))
         else:
@@ -244,7 +244,7 @@ class ConstraintRules(Machine):
         """Its unique key is free afterwards, also in any past state that is restored."""
         old = self.choose(self.table.rows.values())
         self.log(f"erase {old} in a.c, and give its key to another row")
-        self.server.job("erasures", {"table": self.table.full_name, "key": old["id"], "copies": False})
+        self.server.repair("erasures", {"table": self.table.full_name, "key": old["id"], "copies": False})
         self.forget_row({self.table}, old["id"])
         other = self.choose([key for key in KEYS if key != old["id"]])
         self.write_rows([{"id": other, "u": old["u"], "at": FUTURE}])

@@ -21,7 +21,8 @@ class ErasureRules(Machine):
         if (table := model.table_named(name)) or len(tables) == 1:
             tables |= self.relatives(table or next(iter(tables)), has_copies)
         self.log(f"erase key {key} in {name}{'' if has_copies else ', but not in its copies'}")
-        done = self.server.job("erasures", {"table": name, "key": key, "copies": has_copies})
+        is_known = any(table.writes_to(key) for table in tables) or None  # it may have been erased before
+        done = self.server.repair("erasures", {"table": name, "key": key, "copies": has_copies}, is_complete=is_known)
         live = {table.full_name: int(key in table.rows) for table in tables if not table.is_dropped}
         reported = {one["table"]: one["rows"] for one in done["tables"] if not one["is_dropped"]}
         require_equal(reported, live, "erasure-tables", "the tables and their rows")

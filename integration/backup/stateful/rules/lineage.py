@@ -135,7 +135,7 @@ class LineageRules(Machine):
         self.log(f"restore {name} at {past.log_index} as {table.name}: {fields}")
         source, target = (f"{self.database}.{one}" for one in (name, table.name))
         renamed = {} if source == target else {"as": {source: target}}
-        self.server.job("restores", {"to": f"index:{past.log_index}", "table": source, **renamed, **fields})
+        self.server.repair("restores", {"to": f"index:{past.log_index}", "table": source, **renamed, **fields})
 
     def receive(self, table, source, rows, keys):
         for key in keys:
@@ -150,7 +150,7 @@ class LineageRules(Machine):
         has_copies, is_purge = self.choose([True, True, True, False]), self.choose([False] * 5 + [True])
         self.log(f"erase {keys} in {table}: copies={has_copies}, purge={is_purge}")
         request = {"table": f"{self.database}.{table.name}", "keys": keys, "copies": has_copies, "purge": is_purge}
-        done = self.server.job("erasures", request)
+        done = self.server.repair("erasures", request)
         for key, count in zip(keys, done["versions"], strict=True):
             self.check_report(done, table, key, count)
 

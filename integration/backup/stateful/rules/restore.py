@@ -60,6 +60,7 @@ class RestoreRules(Machine):
         )
         request = {"to": self.choose_target(snapshot), "table": name, "as": {name: copy.full_name}}
         self.log(f"restore {name} at {request['to']} as {copy}")
+        self.check_preview(request, row_pairs({}, state.rows))
         self.server.job("restores", request)
         self.model.all_tables.append(copy)
         self.adopt_grants(copy, {user: self.model.permissions(user, state.table) for user in USERS})
@@ -73,7 +74,7 @@ class RestoreRules(Machine):
         request |= {"key": key}
         rows = table.rows | ({key: state.rows[key]} if key in state.rows else {})
         self.check_preview(request, row_pairs(table.rows, rows))
-        self.server.job("restores", request)
+        self.server.repair("restores", request, is_complete=key in state.rows)
         self.record_restore(table, rows)
 
     @step(weight=4, when=undroppable)
@@ -81,6 +82,7 @@ class RestoreRules(Machine):
         name = self.choose(undroppable(self))
         table = self.model.before_drop[name].tables[name].table
         self.log(f"undrop {name}")
+        self.check_preview({"undrop": name}, row_pairs({}, table.rows))
         self.server.job("restores", {"undrop": name})
         table.is_dropped, table.was_restored = False, True
         self.adopt_grants(table, {user: self.model.permissions(user, table) for user in USERS})

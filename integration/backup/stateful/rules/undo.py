@@ -1,5 +1,6 @@
 """`writes` and `undo`: an operator finds queries in the list, previews their undo, and runs it."""
 
+from collections import Counter
 from dataclasses import dataclass, field
 
 from integration.backup.stateful.machine import step, time_ms, time_text
@@ -36,6 +37,14 @@ class Undo:
 
     def covers(self, table, key):
         return self.table in (None, table) and self.key in (None, key)
+
+    @property
+    def is_complete(self):
+        """None if that depends on whether a field's name matches, or on writes that cancel each other."""
+        writes = [write for query in self.targets for write in query.writes if self.covers(write.table, write.key)]
+        if dropped := [write for write in writes if write.table.is_dropped]:
+            return False if len(dropped) == 1 else None
+        return None if self.request.keys() & {"only_fields", "ignore_fields", "overwrite", "delta"} else True
 
     @property
     def tables(self):
@@ -117,7 +126,7 @@ class UndoRules(ClientRules):
         if self.choose([False, True]):
             self.server.wait_for(undos.get(job_id).do(lambda row: row["finished"].ne(None) | row["phase"].ne(None)))
         self.server.run(undos.get(job_id).delete())
-        self.server.job("undos", undo.request)
+        self.server.job("undos", undo.request, may_be_incomplete=True)
         self.record(Query(ADMIN, Origin.UNDO, is_single=False, targets=frozenset(undo.targets)), expected)
 
     @step(weight=2, when=undoable)
@@ -135,7 +144,7 @@ class UndoRules(ClientRules):
         needed = {"read", "write", "config"} if is_new or into.is_append_only else {"read", "write"}
         is_allowed = self.is_allowed(undo) and needed <= self.model.permissions(undo.user, into)
         try:
-            self.server.job("undos", undo.request | {"into": into.full_name}, undo.user)
+            self.server.job("undos", undo.request | {"into": into.full_name}, undo.user, may_be_incomplete=True)
         except JobFailed as error:
             require(not (is_allowed and is_new), "undo-refused", str(error))
             return
@@ -219,16 +228,18 @@ class UndoRules(ClientRules):
             require_equal(self.read_tables(), self.model.rows, "undo-permission", "an undo without permission wrote")
             return
         expected = self.preview(undo, is_line)
-        done = self.server.job("undos", undo.request, undo.user)
+        done = self.server.repair("undos", undo.request, undo.user, undo.is_complete)
         require_equal(self.read_tables(), expected, "undo-preview", "the undo differs from its preview")
         require_equal(done["conflicts"], undo.conflicts, "undo-preview", "the conflicts differ from the preview")
         query = Query(undo.user, Origin.UNDO, targets=frozenset(undo.targets))
         self.record(query, expected)
         counts = count_changes((write.before, write.after) for write in query.writes)
         require_equal({name: done[name] for name in COUNTS}, counts, "undo-counts", "reported rows")
+        by_table = Counter(write.table.full_name for write in query.writes)
+        require_equal(done["changed_tables"], by_table, "undo-counts", "reported tables")
         if self.choose([False, True]):
             self.log("repeat that undo")
-            self.server.job("undos", undo.request, undo.user)
+            self.server.job("undos", undo.request, undo.user, may_be_incomplete=True)
             require_equal(self.read_tables(), expected, "undo-repeated", "the second run changed rows")
 
     def preview(self, undo, is_line=False):

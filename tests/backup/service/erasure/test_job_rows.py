@@ -28,12 +28,12 @@ SCRUBBED = {
 }
 # The manual says that an erasure does not cover error messages.
 COMMON = """id name state percent rows bytes rows_per_s requested requested_by requested_from started finished seconds
-    log_index error dry_run schedule attempt phase tables into warnings"""
+    log_index error dry_run schedule attempt phase tables into warnings incomplete disk_bytes"""
 HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked
         skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source
-        equivalent_restore table_ids""",
+        equivalent_restore table_ids partly_reverted changed_tables not_written holds_rows""",
     RestoreJob: """to vault image history databases renames db_prefix db_suffix table_prefix table_suffix replace plan
         restored revived unchanged moment not_in_step lines effects""",
 }

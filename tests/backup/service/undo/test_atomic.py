@@ -1,5 +1,6 @@
 """An undo reverts an atomic query completely or not at all."""
 
+from itertools import count
 from random import Random
 
 import pytest
@@ -9,6 +10,7 @@ from rewinddb.backup.service.undo import atomic, writing
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.data.attempt import AtomicLimits
+from rewinddb.server.jobs.queue import Interrupted
 from tests.backup.service.fake_server import SYSTEM
 from tests.commit_kit import commit
 
@@ -40,7 +42,7 @@ def transfer(world, source, target, amount=10):
 
 def undo(world, *queries, **fields):
     """The row of a finished undo, or its error."""
-    row = {"queries": list(queries), **fields, "wait": True}
+    row = {**({"queries": list(queries)} if queries else {}), **fields, "wait": True}
     result = world.ask(SYSTEM.table("undos").insert(row, return_changes="always"))
     return result["first_error"] if result["errors"] else result["changes"][0]["new_val"]
 
@@ -102,7 +104,8 @@ def test_kept_query_blocks_older_ones_that_share_its_rows_but_no_others(bank):
 def test_query_is_kept_if_one_of_its_tables_was_dropped(bank):
     query = transfer(bank, 0, 1)
     bank.ask(r.table_drop("ledger"))
-    assert undo(bank, query)["kept"] == [query]
+    assert "`rewinddb undrop test.ledger`" in undo(bank, query, id="u")
+    assert bank.ask(SYSTEM.table("undos").get("u")["kept"]) == [query]
     assert bank.ask(ACCOUNTS.get(0)["balance"]) == 90
 
 
@@ -190,8 +193,36 @@ def test_fields_that_leave_out_whole_rows_need_no_atomic(bank):
     assert books(bank) == ([100] * 4, 1)
 
 
-def test_names_that_match_nothing_get_a_warning(bank):
+def test_names_that_match_nothing_make_the_undo_incomplete(bank):
     query = transfer(bank, 0, 1)
     for names in ({"only_fields": ["balance", "balance.typo"]}, {"ignore_fields": ["amount", "balance", "typo"]}):
-        [warning] = undo(bank, query, **names, atomic=False, dry_run=True)["warnings"]
-        assert "typo`" in warning
+        [omission] = undo(bank, query, **names, atomic=False, dry_run=True)["incomplete"]
+        assert "typo`" in omission
+        assert omission in undo(bank, query, **names, atomic=False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("interrupted_at", [None, 1, 2, 3, 4])
+def test_large_undo_keeps_only_its_atomic_queries_in_one_entry(bank, monkeypatch, interrupted_at):
+    monkeypatch.setattr(writing, "MAX_ROWS", 8)
+    bank.ask(ACCOUNTS.insert([{"id": number, "balance": 100} for number in range(4, 30)]))
+    queries = [transfer(bank, 0, 29), transfer(bank, 1, 28), written(bank, ACCOUNTS.update({"note": "x"}))]
+    bank.ask(ACCOUNTS.get(28).update({"balance": 5}))
+    bank.data.transactions.limits = AtomicLimits(rows=10)
+    sums, batches, finish = [], count(1), writing.RowUndo._finish
+    bank.machine.watched.update(bank.machine.catalog.tables)
+    bank.machine.on_changes = lambda log_index, time_ms, changes: sums.append(len(changes))
+
+    def finish_or_fail(self, batch):
+        finish(self, batch)
+        if next(batches) == interrupted_at:
+            raise Interrupted("The leader stepped down.")
+
+    monkeypatch.setattr(writing.RowUndo, "_finish", finish_or_fail)
+    done = undo(bank, *queries)
+    assert books(bank) == ([100, 90, *[100] * 26, 5, 100], 1) and not any(
+        "note" in row for row in bank.rows("accounts")
+    )
+    assert (done["kept"], done["changed"], done["partly_reverted"], done["deleted"]) == ([queries[1]], 30, 2, 1)
+    assert done["changed_tables"] == {"test.accounts": 30, "test.ledger": 1}
+    assert sums[-1] == 5 and len(sums) > 3

@@ -6,7 +6,6 @@ import pytest
 
 from rewinddb.backup.service.undo.request import (
     MAX_PENDING,
-    MAX_QUERIES,
     MAX_TEXT,
     parse_undo,
     restrict_to_user,
@@ -14,7 +13,8 @@ from rewinddb.backup.service.undo.request import (
     undo_text,
 )
 from rewinddb.model.documents import replace, to_datum
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import BadSetting, ReqlOpFailedError
+from rewinddb.model.repair_selection import MAX_QUERIES
 from rewinddb.server.jobs.documents import time_at
 
 NOW_MS = 60_000
@@ -69,10 +69,11 @@ def test_fields_and_defaults(row, fields, name):
         ({"query": 5, "overwrite": {"a": 1}}, "field names"),
         ({"query": 5, "delta": "*"}, "`delta`"),
         ({"query": 5, "keys": []}, "`keys`"),
+        ({"queries": [], "user": "ann", "since": "-1h"}, "`queries` is empty"),
     ],
 )
 def test_invalid_request_is_rejected(row, why):
-    with pytest.raises(ReqlOpFailedError, match=why):
+    with pytest.raises((BadSetting, ReqlOpFailedError), match=why):
         parse(row)
 
 

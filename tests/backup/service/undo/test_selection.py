@@ -57,11 +57,9 @@ def test_value_selects_single_writes(shop, value, expected):
     assert not undo(shop, *queries)["in_conflict"] and prices(shop) == [9] * 8
 
 
-@pytest.mark.parametrize(
-    ("fields", "value"), [(None, "0"), (["a", "b"], "0"), (["a"], "paid"), (["a"], ""), (["a"], 0)]
-)
+@pytest.mark.parametrize(("fields", "value"), [((), "0"), (["a", "b"], "0"), (["a"], "paid"), (["a"], ""), (["a"], 0)])
 def test_value_needs_json_and_one_field(shop, fields, value):
-    assert "`value_json`" in undo(shop, "1", only_fields=fields, value_json=value)
+    assert "`value_json`" in undo(shop, "1", **({"only_fields": fields} if fields else {}), value_json=value)
 
 
 def test_preview_counts_the_written_value_and_hides_it_after_a_revocation(shop):

@@ -55,7 +55,7 @@ def right(world):
 
 def undo(world, *queries, asker="admin", **fields):
     """The row of a finished undo, or its error."""
-    row = {"queries": list(queries), **fields, "wait": True}
+    row = {**({"queries": list(queries)} if queries else {}), **fields, "wait": True}
     said = world.ask(SYSTEM.table("undos").insert(row, return_changes="always"), asker)
     return said["first_error"] if said["errors"] else said["changes"][0]["new_val"]
 
@@ -63,6 +63,8 @@ def undo(world, *queries, asker="admin", **fields):
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"atomic": True}, {"dry_run": True}])
 def test_field_that_the_query_did_not_change_gets_a_warning(shop, options):
+    [omission] = undo(shop, shop.wrong, overwrite=["pri"], dry_run=True)["incomplete"]  # the conflict remains
+    assert "`pri`" in omission
     done = undo(shop, shop.wrong, overwrite=["price", "pri", "*"], delta=["stock"], **options)
     assert [warning.split("`")[1] for warning in done["warnings"]] == ["pri", "stock"]
 

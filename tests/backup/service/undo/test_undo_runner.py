@@ -88,6 +88,6 @@ def test_undo_by_user_reports_the_writes_of_unknown_origin_in_readable_tables(wo
     for user, count in (("admin", 2), ("bob", 1)):
         world.ask(UNDOS.insert({"id": user, "user": "bob", "since": "-1h", "wait": True}), user)
         row = world.ask(UNDOS.get(user))
-        [warning] = row["warnings"]
-        assert row["unknown_origin"] == count and f"{count} write" in warning
+        [omission] = row["incomplete"]
+        assert row["unknown_origin"] == count and f"{count} write" in omission and row["state"] == "failed"
         assert "nothing to undo" not in "".join(format_undo(row))
