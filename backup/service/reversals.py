@@ -6,7 +6,7 @@ import json
 import shlex
 
 from rewinddb.backup.recovery.queries.catalog_leftovers import Leftover
-from rewinddb.model.catalog_changes import CREATED, DATABASE, DROPPED, INDEX, RENAMED, RESTORED, TABLE, WRITE_HOOK
+from rewinddb.model.catalog_changes import CREATED, DATABASE, DROPPED, INDEX, RESTORED, TABLE, WRITE_HOOK
 from rewinddb.model.table_definition import SCHEMA
 from rewinddb.reql.syntax.driver_syntax import PYTHON
 
@@ -53,10 +53,10 @@ def _advice(left: Leftover) -> str:
             SCHEMA: f'{table}.config().update({{"schema": None}})',
         }[left.what]
         return f"`{_query(reversal)}` removes it."
-    if left.what == TABLE and left.change == RENAMED:
-        return f"`{_query(f'r.db({database}).table_list()', left.log_index)}` shows the earlier names."
+    if left.config:
+        return f"`{_query(f'{table}.config().update({json.dumps(left.config)})')}` reverses that."
     database, name = map(json.dumps, left.name.split(".")[:2])
-    method = {INDEX: "index_status", WRITE_HOOK: "get_write_hook"}.get(left.what, "config")
+    method = {INDEX: "index_status", WRITE_HOOK: "get_write_hook"}.get(left.what, "info")
     return f"`{_query(f'r.db({database}).table({name}).{method}()', left.log_index)}` shows the earlier definition."
 
 

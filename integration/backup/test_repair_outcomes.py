@@ -63,7 +63,7 @@ def test_undo_of_a_user_is_complete_once_its_commands_have_run(server, conn, com
     assert sorted(r.table_list().run(conn)) == ["invoices", "tasks"] and r.table("invoices").count().run(conn) == 5
 
 
-def test_changed_definitions_are_shown_by_the_suggested_commands(conn, command):
+def test_suggested_commands_show_or_reverse_changed_definitions(conn, command):
     r.table_create("tasks").run(conn)
     TASKS.set_write_hook(lambda context, old, new: r.branch(new.eq(None), r.error("keep it"), new)).run(conn)
     since = moment(conn)
@@ -74,7 +74,8 @@ def test_changed_definitions_are_shown_by_the_suggested_commands(conn, command):
     shown = [
         run_cli(*words).stdout for words in suggested(command("undo", "--by", "admin", "--since", since, expect=1))
     ]
-    assert all(word in text for word, text in zip(["keep it", "hard", "tasks", "intruder"], shown, strict=True))
+    assert "keep it" in shown[0] and "intruder" in shown[3]
+    assert TASKS.config()["durability"].run(conn) == "hard"
 
 
 def test_key_without_versions_makes_the_job_incomplete(conn, command):

@@ -7,7 +7,7 @@ index that was created and dropped again is not, and neither is a dropped table 
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec import Struct, msgpack
 
@@ -30,14 +30,20 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateTable, DatabaseEffect, PutSystem, SystemEffect, TableEffect, named
 from rewinddb.model.origin import is_catalog_mark
 from rewinddb.model.selection import TableName
-from rewinddb.model.table_definition import SCHEMA, IndexDefinition
+from rewinddb.model.table_definition import SCHEMA, SETTINGS, IndexDefinition
 from rewinddb.reql.context.historical_permissions import latest_successor
 
+CONFIG_FIELDS: Final = {RENAMED: ("db", "name"), CHANGED: tuple(SETTINGS)}
 MAX_TRACKED: Final = 10_000  # objects; further changes count as left
 
 
 class Leftover(Struct, frozen=True):
-    """A `CatalogChange` in the entry `log_index`. `table` is the present name of the table that it concerns."""
+    """A `CatalogChange` in the entry `log_index`.
+
+    Attributes:
+        table: the present name of the table that it concerns.
+        config: the update of `table_config` that reverses it, if there is one.
+    """
 
     change: str
     what: str
@@ -45,6 +51,7 @@ class Leftover(Struct, frozen=True):
     log_index: int
     table: TableName | None = None
     definition: IndexDefinition | None = None
+    config: dict[str, Any] = {}
 
 
 class _Tracked(NamedTuple):
@@ -53,6 +60,7 @@ class _Tracked(NamedTuple):
     change: CatalogChange
     subject: str
     before: bytes
+    config: dict[str, Any]
     log_index: int = 0
 
 
@@ -83,7 +91,7 @@ class CatalogLeftovers:
             assert isinstance(effect, TableEffect)
             subject = catalog.tables[effect.table_id].uuid
         change = self._describer.changes[-1]
-        self._of_entry.append(_Tracked(change, subject, _state(catalog, change, subject)))
+        self._of_entry.append(_Tracked(change, subject, _state(catalog, change, subject), _config(catalog, subject)))
 
     def end_entry(self, log_index: int, selects: Callable[[CatalogChange, str], bool] | None) -> None:
         """Call after each entry with catalog effects. `selects` gets a change and its subject; None selects none."""
@@ -106,12 +114,15 @@ class CatalogLeftovers:
     def find(self, catalog: Catalog) -> list[Leftover]:
         """Returns the changes that are left in the final catalog, oldest first."""
         left = []
-        for change, subject, before, log_index in self._tracked.values():
+        for change, subject, before, config, log_index in self._tracked.values():
             table = _successor(catalog, subject)
             is_moot = table is None and _aspect(change) in (INDEX, WRITE_HOOK, SCHEMA, CHANGED, RENAMED, RESTORED)
             if not is_moot and (change.change == RESTORED or _state(catalog, change, subject) != before):
                 name = None if table is None else table_name(catalog, table)
-                left.append(Leftover(*change[:3], log_index, name, change.definition))
+                now = _config(catalog, subject)
+                fields = CONFIG_FIELDS.get(_aspect(change), ())
+                update = {one: config[one] for one in fields if one in config and config[one] != now.get(one)}
+                left.append(Leftover(*change[:3], log_index, name, change.definition, update))
         return left
 
 
@@ -126,6 +137,13 @@ def _index_name(change: CatalogChange) -> str:
 
 def _successor(catalog: Catalog, uuid: str) -> Table | None:
     return catalog.tables_by_uuid.get(latest_successor(catalog, uuid))
+
+
+def _config(catalog: Catalog, uuid: str) -> dict[str, Any]:
+    if (table := _successor(catalog, uuid)) is None:
+        return {}
+    settings = {name: table.options.get(name, values[0]) for name, values in SETTINGS.items()}
+    return {"db": catalog.database_name(table), "name": table.name, **settings}
 
 
 def _state(catalog: Catalog, change: CatalogChange, subject: str) -> bytes:

@@ -35,7 +35,7 @@ from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.field_selection import ALL_FIELDS
 from rewinddb.model.origin import QueryId, WritingQuery
-from rewinddb.model.provenance import Source
+from rewinddb.model.provenance import TABLE_RECORDS, Source
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped
@@ -312,7 +312,8 @@ class RowUndo:
         past_table = self._source.tables[chunk.table_id]
         table = current_table(self._data.catalog, past_table)
         if table is None:
-            batch.totals.count_skipped(str(past_table.name), rows)
+            record = TABLE_RECORDS.get(self._data.catalog, str(chunk.table_id))  # it has the name for an undrop
+            batch.totals.count_skipped(record.name if record and record.names else str(past_table.name), rows)
             return None
         name = str(name_of(self._data.catalog, table))
         if table.table_id != self._source.successors.get(past_table.uuid):

@@ -255,6 +255,7 @@ export interface ErasureJob {
   dry_run: boolean;
   schedule?: string;
   attempt?: number;
+  incomplete?: string[];
   table: string;
   key_count: number;
   copies: boolean;
@@ -667,6 +668,7 @@ export interface RestoreJob {
   dry_run: boolean;
   schedule?: string;
   attempt?: number;
+  incomplete?: string[];
   to: string;
   vault: string | Record<string, unknown> | null;
   image: string | null;
@@ -693,6 +695,7 @@ export interface RestoreJob {
   effects?: TablePreview[];
   not_there?: unknown[];
   into?: string;
+  disk_bytes?: number;
 }
 
 export interface ReverseStatus {
@@ -1011,6 +1014,7 @@ export interface UndoJob {
   dry_run: boolean;
   schedule?: string;
   attempt: number;
+  incomplete?: string[];
   queries: string[];
   user: string | null;
   address: string | null;
@@ -1041,6 +1045,10 @@ export interface UndoJob {
   deleted: number;
   unchanged: number;
   blocked: number;
+  partly_reverted: number;
+  changed_tables: Record<string, number>;
+  not_written?: number[];
+  disk_bytes?: number;
   skipped: Record<string, number>;
   partly_skipped: Record<string, number>;
   writes_before?: UnselectedWrites;
@@ -1054,6 +1062,7 @@ export interface UndoJob {
   conflicts: FieldSample[];
   counters?: Record<string, number>;
   warnings: string[];
+  holds_rows?: boolean;
   done: [number, string] | null;
   reverted?: string;
   source?: string;

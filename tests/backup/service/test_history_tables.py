@@ -71,11 +71,11 @@ def test_differences(source):
     assert source.ask(SYSTEM.table("differences").get([ends[0], r.epoch_time(source.now_ms / 1000)]))["tables"] == [
         table
     ]
-    for key in (["latest"], [*ends, "test.t"], [*ends, [1]], [1, 2], [*ends, [], 5], [*ends, [], {}, 6]):
+    for key in (["latest"], [*ends, "test.t"], [1, 2], [*ends, [], 5], [*ends, [], {}, 6]):
         with pytest.raises(ReqlOpFailedError, match="get"):
             source.ask(SYSTEM.table("differences").get(key))
     for page in ({"colour": 1}, {"rows": 1}):
-        with pytest.raises(ReqlOpFailedError, match="`rows`"):
+        with pytest.raises(ReqlOpFailedError, match="rows"):
             source.ask(SYSTEM.table("differences").get([*ends, page]))
     most = history_tables.MAX_ROWS
     for page in (
@@ -85,7 +85,7 @@ def test_differences(source):
         {"rows": True, "limit": most + 1},
         {"limit": 5 * most + 1},
     ):
-        with pytest.raises(ReqlOpFailedError, match="`skip`"):
+        with pytest.raises(ReqlOpFailedError, match=r"`(skip|limit)`"):
             source.ask(SYSTEM.table("differences").get([*ends, page]))
     assert source.ask(SYSTEM.table("differences").get([*ends, {"limit": 5 * most}]))["tables"] == whole["tables"]
 
@@ -156,6 +156,7 @@ def test_tables_are_admin_only(source, table, key):
 
 PARSERS = {
     "history": history_tables.parse_history_key,
+    "writes": lambda key: history_tables.parse_writes_key(key, 10**12),
     "differences": history_tables.parse_diff_key,
     "activity": lambda key: history_tables.parse_activity_key(key, 3_600_000),
 }

@@ -1,4 +1,4 @@
-"""Selections that are empty, mistyped or ambiguous, and repairs during a purge. None may change what it did not name."""
+"""Selections that are empty, mistyped or ambiguous, and repairs during a purge. None changes what it did not name."""
 
 from uuid import uuid4
 

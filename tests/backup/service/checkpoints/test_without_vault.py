@@ -63,9 +63,9 @@ def test_restore_table(world, then):
 
 @pytest.mark.slow
 def test_restore_documents(world, then):
-    row = world.do("restores", to=then, table="test.t", keys=[3, 5, 77])
-    assert row["state"] == "successful", row
-    assert row["not_there"] == [77]
+    request = {"to": then, "table": "test.t", "keys": [3, 5, 77]}
+    assert world.do("restores", **request, dry_run=True)["not_there"] == [77]
+    assert "no row for 1 of the keys" in world.do("restores", **request)
     assert [row.get("price") for row in world.rows("t")][:7] == [0, 0, 0, 33, 0, 5, 0]
 
 

@@ -388,8 +388,9 @@ def test_renamed_table_is_followed_and_dropped_one_reported(shop):
     undo(shop, shop.wrong)
     assert shop.rows("goods") == right(shop)
     shop.ask(r.table_drop("goods"))
-    done = undo(shop, shop.wrong)
-    assert (done["left_out"], done["changed"]) == ({"test.items": ROWS}, 0)
+    assert "`rewinddb undrop test.goods`" in undo(shop, shop.wrong, id="u")
+    done = shop.ask(SYSTEM.table("undos").get("u"))
+    assert (done["left_out"], done["changed"]) == ({"test.goods": ROWS}, 0)
 
 
 # --- permissions
