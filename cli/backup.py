@@ -109,7 +109,7 @@ def backups(**flags: Any) -> None:
         if vault_args.is_url:
             from rewinddb.backup.vaults.planning.inventory import list_vault
 
-            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open().vault)), None, ())]
+            vaults = [summarize_vault(to_builtins(list_vault(vault_args.open().vault)), None)]
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 vaults = _list_server_vaults(client, vault_args.vault)
@@ -122,11 +122,10 @@ def backups(**flags: Any) -> None:
 
 
 def _list_server_vaults(client: AdminClient, name: str | None) -> list[Row]:
-    tasks = client.rows("backup_tasks")
     summaries = []
     for vault in client.rows("vaults") if name is None else [client.row_by_name("vaults", name)]:
         try:
-            summaries.append(summarize_vault(client.row("vault_contents", vault["name"]) or {}, vault, tasks))
+            summaries.append(summarize_vault(client.row("vault_contents", vault["name"]) or {}, vault))
         except ToolFailed as error:
             summaries.append(summarize_unreachable_vault(vault, error.message))
     return summaries

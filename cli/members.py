@@ -25,7 +25,7 @@ from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
-from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS, UNREACHABLE
+from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5
@@ -99,6 +99,9 @@ def format_storage(members: Sequence[Row]) -> Iterator[str]:
 def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
     """Warns of each vault that does not last, and unless one is known to be off the data's disk."""
     yield from filter(None, (vault["storage_warning"] for vault in vaults))
+    for vault in vaults:
+        if problem := vault.get("restore_problem"):
+            yield f"A restore from the vault {vault['name']} may fail: {problem}. See `rewinddb backups`."
     if vaults and not any(vault["state"] == "ok" and not vault["storage_warning"] for vault in vaults):
         yield "No vault protects the present data. See `rewinddb vault list`."
     if any(vault["storage"] in ("local", "remote") for vault in vaults):
@@ -132,16 +135,15 @@ def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
 
 def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leader: bool) -> Iterator[str]:
     """Describes each problem. `contacted` is the row of the server that the command is connected to."""
-    voters = [row for row in members if row["role"] == "voter"]
-    reachable = sum(row["health"] != UNREACHABLE for row in voters)
-    quorum = len(voters) // 2 + 1
+    quorum = (members[0].get("quorum") if members else None) or {}
+    is_lost = quorum.get("state") == "lost"
     if not has_leader:
-        cause = "a majority of the voters is unreachable" if reachable < quorum else "an election is in progress"
-        yield f"There is no leader: {cause}."
+        cause = "a majority of the voters is unreachable" if is_lost else "an election is in progress"
+        yield f"There is no leader: {cause}." if quorum else "There is no leader."
         if contacted is not None and "leader_heard_ms_ago" in contacted:
             age_s = contacted["leader_heard_ms_ago"] / 1000
             yield f"{_label(contacted)} last heard from a leader {age_s:.1f} s ago; its data may be that stale."
-        if reachable < quorum:
+        if is_lost:
             yield (
                 "If the others are permanently lost, first compare LOG with the vault's last entry, since a recovery "
                 "from the vault may lose less (docs/disaster-recovery.md). Otherwise restart a survivor with "
@@ -149,15 +151,19 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
             )
     for row in members:
         if row["health"] in PROBLEMS:
-            yield f"{_label(row)}: {row['health']}."
+            heard = (
+                f", last heard at {format_time(1000 * row['last_heard']['epoch_time'])}" if "last_heard" in row else ""
+            )
+            yield f"{_label(row)}: {row['health']}{heard}."
         ahead_ms = row.get("clock_ahead_ms", 0)
         if has_leader and abs(ahead_ms) > MAX_CLOCK_SKEW_MS:
             yield (
                 f"{_label(row)}: its clock is {abs(ahead_ms) / 1000:.0f} s {'ahead of' if ahead_ms > 0 else 'behind'} "
                 "the leader's. `r.now()` and the timestamps used for recovery come from the leader's clock."
             )
-    if has_leader and len(voters) > 1 and reachable <= quorum and reachable < len(voters):
-        yield f"{reachable} of {len(voters)} voters are reachable: if one more fails, writes stop."
+    if has_leader and quorum and not quorum["spare"] and quorum["reachable"] < quorum["voters"]:
+        outcome = "writes are about to stop" if is_lost else "if one more fails, writes stop"
+        yield f"{quorum['reachable']} of {quorum['voters']} voters are reachable: {outcome}."
 
 
 def _label(member: Row) -> str:

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final
 
-from rewinddb.cli.admin_client import FAILED, SUCCESSFUL, Row
+from rewinddb.cli.admin_client import Row
 from rewinddb.cli.retention import format_retention
 from rewinddb.model.formatting import format_size, format_time, plural
 
 _STATUS_FIELDS: Final = ("state", "error", "gap", "shipped_index", "required", "missing", "retention")
 
 
-def summarize_vault(contents: Row, vault: Row | None, tasks: Sequence[Row]) -> Row:
+def summarize_vault(contents: Row, vault: Row | None) -> Row:
     """Returns the document for one vault.
 
     Args:
         contents: the vault's inventory, as in the system table `vault_contents`.
         vault: its row in `vaults`; None if it was given by URL.
-        tasks: the rows of `backup_tasks`.
     """
     summary: Row = {
         "name": None if vault is None else vault["name"],
@@ -38,8 +36,7 @@ def summarize_vault(contents: Row, vault: Row | None, tasks: Sequence[Row]) -> R
     }
     if vault is not None:
         summary |= {name: vault[name] for name in _STATUS_FIELDS}
-        summary["last_verification"] = _last_check(tasks, "verify", vault, summary["images"])
-        summary["last_drill"] = _last_check(tasks, "drill", vault, summary["images"])
+        summary |= {name: vault.get(name) for name in ("last_verification", "last_drill")}
     return summary
 
 
@@ -51,29 +48,6 @@ def summarize_unreachable_vault(vault: Row, error: str) -> Row:
 def _with_iso_time(document: Row, ms_field: str, iso_field: str) -> Row:
     others = {name: value for name, value in document.items() if name != ms_field}
     return {**others, iso_field: format_time(document[ms_field])}
-
-
-def _last_check(tasks: Sequence[Row], kind: str, vault: Row, images: Sequence[Row]) -> Row | None:
-    """Describes the latest verification or drill. Returns None if no base backup that it covered remains."""
-    name, added = vault["name"], str(vault.get("added") or "")
-    finished = [task for task in tasks if task["task"] == kind and name in task["vaults"] and task["finished"]]
-    if not finished:
-        return None
-    latest = max(finished, key=lambda task: str(task["finished"]))
-    covered = [image for image in images if image["time"] <= latest["finished"]]
-    if latest["finished"] < added or not covered:
-        return None
-    result = (latest["result"] or {}).get(name) or {}
-    has_passed = bool(result) and not result.get("problems")  # the task may have failed in another vault
-    return {
-        "time": latest["finished"],
-        "state": SUCCESSFUL if has_passed else FAILED,
-        "depth": latest["depth"] if kind == "verify" else None,
-        "problems": len(result.get("problems") or ()),
-        "error": None if has_passed else latest["error"],
-        "restore_seconds": result.get("restore_seconds"),
-        "newer_images": len(images) - len(covered),
-    }
 
 
 def format_vault(summary: Row) -> list[str]:
@@ -107,7 +81,7 @@ def format_vault(summary: Row) -> list[str]:
     lines += [f"    DAMAGED: {damage['name']}: {damage['why']}" for damage in summary["damaged"]]
     for field, label in (("last_verification", "verified"), ("last_drill", "drill")):
         if summary.get(field):
-            lines.append(f"    {label}: {_format_check(summary[field])}")
+            lines.append(f"    {label}: {format_check(summary[field])}")
         elif "state" in summary and summary["images"]:
             lines.append(f"    {label}: not yet")
     for image in summary["images"]:
@@ -135,7 +109,7 @@ def format_status(vault: Row) -> str:
     return ", ".join(parts)
 
 
-def _format_check(check: Row) -> str:
+def format_check(check: Row) -> str:
     parts = [str(check["time"]), str(check["state"])]
     if check["depth"]:
         parts.append(f"depth {check['depth']}")

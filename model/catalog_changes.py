@@ -125,6 +125,8 @@ def _describe_document(catalog: Catalog, effect: SystemEffect) -> CatalogChange 
     document = effect.document if isinstance(effect, PutSystem) else before or {}
     if change == CHANGED and is_job(document) and collection != "undos":
         return None  # a job records its state beside its effect. That of an undo is the only sign that it ran
+    if is_job(document) and document.get("dry_run") and collection != "undos":
+        return None  # a preview changes nothing
     name = document.get("name")
     return CatalogChange(change, collection, name if isinstance(name, str) and name else key)
 

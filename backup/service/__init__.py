@@ -4,6 +4,7 @@
     documents, tables               the system documents, and the system tables through which users write them
     archiver                        log archiving to every vault
     scheduler, cron                 creates jobs when they are due
+    last_checks                     what the latest drill and verification say about a vault
     vault_tasks, vault_inventory    verify, drill, expire and copy tasks; the latest listing of each vault
     vault_probe                     ends the wait for a vault that hangs
     peers, peer_log, vault_checks   what the members of a cluster exchange about backups

@@ -5,6 +5,7 @@
     differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
                      get([from, to, {tables, rows, skip, limit}])    the same with the rows, page by page
     activity         get([from, to]), get([from, to, seconds])       writes and drops over time
+                     get("revision")                                 changes when that has news
     writes           get([since, until]), get([since, until, {...}]) who wrote what, by query
     vault_contents   get(name)                                       what a vault holds now
 
@@ -18,10 +19,11 @@ changes. It shows no row values, not even keys. `history` and `differences` are 
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Callable
 from typing import Any, Final
 
-from msgspec import UNSET
+from msgspec import UNSET, Struct
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.recovery.queries.activity import MAX_STEPS, FindActivity
@@ -58,6 +60,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.users import USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.syntax.driver_syntax import JAVASCRIPT, PYTHON
+from rewinddb.server.jobs.documents import EVENT_LOG
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.system_tables import SystemTable
@@ -71,16 +74,29 @@ MAX_VERSIONS: Final = 100_000  # the default array limit
 MAX_FINE_RANGE_MS: Final = 15 * 60_000  # the longest range for which `activity` allows steps below a minute
 
 
+REVISION: Final = "revision"  # a key of `activity`
 MAX_WRITES: Final = 1000
 WRITES_USAGE: Final = (
     "A row of `writes` is read with get([since, until]) or with a third item, such as "
     "{tables: ['db.table'], user: 'anna'}."
 )
 
+_PREVIEW: Final = re.compile(r"planned|preview")
+
 OnProgress = Callable[[Progress], None]
 
 
-def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[SystemTable]:
+class ActivityRevision(Struct, frozen=True):
+    """The row `revision` of `activity`, with the end of the log and the server's time."""
+
+    revision: str
+    log_index: int
+    time: str
+
+
+def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable[[int], int]) -> list[SystemTable]:
+    """`news` is `WriteNews.latest_ms`."""
+
     def history(env: Env, key: Any, on_progress: OnProgress) -> object:
         request = replace(parse_history_key(key), viewer=_viewer(env))
         return env.fibers.wait(reader.run(request, user=env.user, on_progress=on_progress))
@@ -92,6 +108,9 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         )
 
     def activity(env: Env, key: Any, on_progress: OnProgress) -> object:
+        if key == REVISION:
+            data, now_ms = env.world.data, reader.now_ms()
+            return ActivityRevision(_revision(data.catalog, news(now_ms)), data.applied_index, format_time(now_ms))
         # A range excludes its end, and "latest" must include a table that was dropped in the present millisecond.
         request = parse_activity_key(key, reader.now_ms() + 1)
         return env.fibers.wait(reader.run(request, user=env.user, on_progress=on_progress))
@@ -135,6 +154,13 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner) -> list[System
         computed_table("activity", with_progress(activity)),
         computed_table("writes", with_progress(writes), is_open=True),
     ]
+
+
+def _revision(catalog: Catalog, news_ms: int) -> str:
+    """Returns a text that changes with each unusual large write, new or dropped table, and job other than a preview."""
+    events = catalog.documents(EVENT_LOG)
+    newest = next((key for key in sorted(events, reverse=True) if not _PREVIEW.search(events[key]["event"])), "")
+    return f"{news_ms} {catalog.next_id} {len(catalog.tables)} {newest}"
 
 
 def _is_restricted(catalog: Catalog, writes_filter: WritesFilter) -> bool:

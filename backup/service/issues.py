@@ -6,12 +6,13 @@ Issues are derived from the current state rather than toggled by events, which c
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
 from rewinddb.backup.service.documents import BACKUPS, SCHEDULES, TASKS, VAULTS, TaskJob, VaultDocument
-from rewinddb.backup.service.vault_inventory import MAX_AHEAD_S, VaultInventory
+from rewinddb.backup.service.last_checks import has_passed, last_finished, tasks_of
+from rewinddb.backup.service.vault_inventory import VaultInventory
 from rewinddb.backup.vaults.format.access import find_secret
 from rewinddb.backup.vaults.format.vault import parse_other_owner
 from rewinddb.model.documents import Row
@@ -19,7 +20,7 @@ from rewinddb.model.formatting import format_duration, format_size
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import succession_of
 from rewinddb.server.jobs.documents import SystemDocuments
-from rewinddb.server.jobs.queue import FAILED, JobT
+from rewinddb.server.jobs.queue import FAILED
 
 RETAINED_LOG_WARNING_RATIO: Final = 0.25  # fraction of the log retention limit at which an issue is raised
 FOREIGN_VAULT_ISSUE_MS: Final = 3_600_000
@@ -233,26 +234,14 @@ class BackupIssues:
         now_ms, tasks = self._documents.now_ms(), self._documents.all(TASKS).values()
         for vault in self._documents.all(VAULTS).values():
             by_kind: dict[tuple[str, str | None], list[TaskJob]] = {}
-            for task in tasks:
-                # One that was requested for a removed vault may fail after another has taken its name.
-                is_current = task.finished is not None and vault.added_s <= task.requested.epoch_time
-                if is_current and vault.name in task.vaults and not task.dry_run:
-                    by_kind.setdefault((task.task, task.to), []).append(task)
+            for task in tasks_of(vault, tasks):
+                by_kind.setdefault((task.task, task.to), []).append(task)
             for last in (last_finished(similar, now_ms) for similar in by_kind.values()):
-                if last is not None and last.state == FAILED:
-                    result = (last.result or {}).get(vault.name)
-                    if result is None or result.get("problems"):
-                        yield vault, last
+                if last is not None and last.state == FAILED and not has_passed(last, vault.name):
+                    yield vault, last
 
     def _is_scheduled(self, task: TaskJob) -> bool:
         return any(one.name == task.schedule and one.enabled for one in self._documents.all(SCHEDULES).values())
-
-
-def last_finished(jobs: Iterable[JobT], now_ms: int) -> JobT | None:
-    """Returns the job that finished last, except for those that a wrong clock dated in the future."""
-    finished = [(job.finished.epoch_time, job) for job in jobs if job.finished is not None]
-    plausible = [pair for pair in finished if pair[0] <= now_ms / 1000 + MAX_AHEAD_S]
-    return max(plausible, key=lambda pair: pair[0])[1] if plausible else None
 
 
 def _describe_gap(status: ArchiveStatus, gap_s: float) -> str:

@@ -8,7 +8,7 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
 from rewinddb.backup.service.documents import BACKUPS, TASKS
-from rewinddb.backup.service.issues import last_finished
+from rewinddb.backup.service.last_checks import last_finished
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.summary import VaultSummary
 from rewinddb.server.jobs.queue import FAILED, SUCCESSFUL

@@ -36,6 +36,7 @@ from rewinddb.backup.service.images.delegation import Delegation
 from rewinddb.backup.service.images.local_capture import ServerData
 from rewinddb.backup.service.images.remote_requests import ImageRequestHandler
 from rewinddb.backup.service.issues import BackupIssues
+from rewinddb.backup.service.last_checks import last_check, restore_problem
 from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
@@ -103,6 +104,7 @@ class BackupService:
         )
         shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
         self.state = ServerLog(server.node, server.log_store)
+        self.write_news = server.replica.destructive.news
         self.peers = BackupPeers(context.data_dir)
         self.archiver = Archiver(
             context,
@@ -295,7 +297,13 @@ class BackupService:
     def vault_status(self, vault_id: str) -> VaultStatus:
         status, errors = self.archiver.statuses.get(vault_id), self.peers.access_errors(vault_id)
         protection = self.inventory.protection(vault_id, self.context.data_dir)
+        vault, tasks = self.documents.all(VAULTS)[vault_id], self.documents.all(TASKS).values()
+        listing, now_ms = self.inventory.listing(vault), self.documents.now_ms()
+        drill, verification = (last_check(kind, vault, listing, tasks, now_ms) for kind in ("drill", "verify"))
         return VaultStatus(
+            last_drill=drill,
+            last_verification=verification,
+            restore_problem=restore_problem(listing, drill, verification),
             state=STARTING if status is None else self._shown_state(status),
             error=None if status is None else status.error or None,
             gap=None if status is None else round(self.archiver.gap_s(status), 3),

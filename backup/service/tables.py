@@ -73,7 +73,7 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         restores_table(service.restore_queue),
         undos_table(service.undo_queue),
         service.undos.conflicts.table(),
-        *history_tables(service.history, service.tasks),
+        *history_tables(service.history, service.tasks, service.write_news.latest_ms),
         restorable_table(service.recovery_window, documents.now_ms, service.replication_gaps),
         _table(
             VAULTS.name,

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from msgspec import Struct, structs
 
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, VaultDocument
+from rewinddb.backup.service.last_checks import MAX_AHEAD_S, LastCheck
 from rewinddb.backup.service.promised_images import PromisedImage, promised_images, record_images
 from rewinddb.backup.service.promises import Loss, find_losses, job_outline
 from rewinddb.backup.service.vault_storage import Protection, judge_storage
@@ -24,7 +25,6 @@ from rewinddb.model.effect import Effect
 from rewinddb.server.host.disks import Storage, storage_of
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 
-MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
 LIST_INTERVAL_S: Final = 900.0
 LIST_INTERVAL_PER_OBJECT_S: Final = 0.5
 LIST_INTERVAL_PER_IMAGE_S: Final = 60.0  # each manifest is fetched
@@ -56,6 +56,9 @@ class VaultStatus(Struct, frozen=True, kw_only=True):
     servers: dict[str, str]
     storage: str | None
     storage_warning: str | None
+    last_drill: LastCheck | None
+    last_verification: LastCheck | None
+    restore_problem: str | None
 
 
 class _Entry(NamedTuple):

@@ -193,16 +193,20 @@ class QueryStats:
                 entry.totals.add(totals)
                 entry.last_s = now_s
 
-    def snapshot(self) -> list[ShapeStats]:
-        """The totals of all shapes. Those of deleted users are dropped."""
+    def snapshot(self, *, with_running: bool = False) -> list[ShapeStats]:
+        """The totals of all shapes. Those of deleted users are dropped.
+
+        `with_running` adds the advice for a first call that has not ended, which a long scan gets as it begins.
+        """
         current = {user: self._incarnation(user) for user in {user for user, _, _ in self._entries}}
         for key in [key for key, entry in self._entries.items() if entry.totals.incarnation != current[key[0]]]:
             self._remove(key)
-        return [totals for entry in self._entries.values() if (totals := entry.snapshot()).calls or totals.total_s]
+        found = (entry.snapshot() for entry in self._entries.values())
+        return [totals for totals in found if totals.calls or totals.total_s or (with_running and totals.is_analyzed)]
 
     def take(self) -> list[ShapeStats]:
         """Returns the totals since the previous call."""
-        stats = self.snapshot()
+        stats = self.snapshot(with_running=True)
         for key in list(self._entries):
             self._remove(key)
         return stats
@@ -312,7 +316,8 @@ class Call:
     def advise(self, suggest: Callable[[], IndexSuggestion | None]) -> None:
         """Looks for advice for a table scan, each time that the number of calls has doubled.
 
-        The advice names a field only if the query's text does, since a key may be data.
+        The advice names a top-level field only if the query's text does, since a key may be data. The text hides all
+        nested names, which the advisor therefore checks against the rows.
         """
         if not self._analyses_left:
             return
@@ -324,7 +329,7 @@ class Call:
         self._analyses_left -= 1
         totals = self._stats.entry(self._user, self._texts, self._parameters).totals
         totals.advice, totals.is_analyzed = None, True
-        if found is not None and all(name in totals.query for path in found.paths for name in path):
+        if found is not None and all(path[0] in totals.query for path in found.paths):
             totals.advice, self._analyses_left = found, 0
 
     def record_response(self, response: Response) -> None:

@@ -7,7 +7,7 @@ from functools import partial
 from itertools import takewhile
 from math import ceil, inf
 from operator import itemgetter
-from typing import Final
+from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
 from rewinddb.model.index_function import OTHER_KEY
@@ -36,11 +36,13 @@ from rewinddb.reql.planner.sort_rules import order_plans
 from rewinddb.reql.planner.table_indexes import TableIndexes, fields_subject, index_on_fields
 from rewinddb.reql.runtime.partial_decoding import decode_all
 from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.syntax.query_text import looks_like_field
 
 MAX_FIELDS: Final = 8  # that are considered for one scan
 MAX_WASTE: Final = 4  # a page that reads more rows for each that it needs deserves a compound index
 SAMPLE_POINTS: Final = 61  # a prime, so that they do not coincide with a period in the data
 ROWS_PER_POINT: Final = 2
+MIN_FIELD_SHARE: Final = 0.25  # of the objects in the sample, which must have a nested name
 MAX_SAMPLE_BYTES: Final = 1 << 20
 
 Paths = tuple[FieldPath, ...]
@@ -69,7 +71,9 @@ def suggest_for_scan(
     """
     advisor = _Advisor(env, source, filters, decode_all if order is not None else partial(decoded_for, filters))
     paths = advisor.for_page(order) if order is not None else advisor.for_filters(wanted)
-    return IndexSuggestion.of(source.db_name, source.table.name, paths) if paths else None
+    if not paths or not all(map(advisor.names_fields, paths)):
+        return None
+    return IndexSuggestion.of(source.db_name, source.table.name, paths)
 
 
 class _Advisor:
@@ -130,6 +134,16 @@ class _Advisor:
         if not present and (paths := self.for_filters(0)):
             return paths
         return keys[:1] if not present and self._serves(keys[:1], order) else None
+
+    def names_fields(self, path: FieldPath) -> bool:
+        """Whether its nested names are no data: many rows have `city` in `address`, but few have `ann` in `votes`."""
+        values: list[Any] = self._sample if path[1:] else []
+        for depth, name in enumerate(path):
+            parents = [one for one in values if one.__class__ is dict]
+            values = [one[name] for one in parents if name in one]
+            if depth and not (looks_like_field(name) and len(values) >= max(2, MIN_FIELD_SHARE * len(parents))):
+                return False
+        return True
 
     def _is_new(self, paths: Paths) -> bool:
         return index_on_fields(self._source.table, *paths) is None

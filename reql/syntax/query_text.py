@@ -270,6 +270,11 @@ def _field(name: str, of: Any) -> str:
     return "..." if is_deep else _field_name(name)
 
 
+def looks_like_field(name: str) -> bool:
+    """Whether a key is unlike an address or a token."""
+    return _FIELD.fullmatch(name) is not None
+
+
 def _field_name(name: str) -> str:
     return json.dumps(name, ensure_ascii=False) if _FIELD.fullmatch(name) else "..."
 

@@ -53,6 +53,7 @@ REPEAT_S: Final = 60.0  # for Alertmanager, which loses its alerts on restart
 TEST_ALERT_MS: Final = 120_000  # long enough for Alertmanager to notify its receivers
 EVENT_ALERT_MS: Final = 3_600_000
 FAILURE_ISSUE_AFTER_S: Final = 300.0  # a target that fails for this long raises an issue itself
+UNDELIVERED: Final = "alerts_undelivered"
 OK: Final = "ok"
 FAILING: Final = "failing"
 OFF: Final = "off"
@@ -157,7 +158,7 @@ class AlertService:
         for name, delivery in self._deliveries.items():
             if delivery.error and self._seconds() - delivery.failing_since_s >= FAILURE_ISSUE_AFTER_S:
                 text = f"Alerts do not reach {name}: {delivery.error}"
-                yield Issue.warning("alerts_undelivered", name, text, {"target": name, "error": delivery.error})
+                yield Issue.warning(UNDELIVERED, name, text, {"target": name, "error": delivery.error})
 
     def test(self, name: str) -> Deferred[None]:
         """Sends a test alert to a target. Fails if it is not delivered."""
@@ -202,6 +203,10 @@ class AlertService:
         if delivery is None:
             task = BackgroundTask(f"the notification of {name}", log, level=logging.DEBUG, seconds=self._seconds)
             self._deliveries[name] = delivery = _Delivery(target, task)
+            # A former leader's finding holds until a message gets through. Otherwise it would be reported as resolved.
+            for alert in alerts.values() if undelivered(alerts, name, target.critical_only) else ():
+                if alert.type == UNDELIVERED and alert.is_open and alert.info.get("target") == name:
+                    delivery.error, delivery.failing_since_s = str(alert.info["error"]), float("-inf")
         elif delivery.target != target:
             delivery.target = target
             delivery.task.make_due()

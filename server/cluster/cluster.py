@@ -28,7 +28,7 @@ from rewinddb.proxy.forward import LEADERLESS_AFTER_MS, Forwarder
 from rewinddb.reql.context.responses import ATOM, SERVER_ADDRESS, QueryContext, Response
 from rewinddb.server.cluster.control_messages import CONTROL_PREFIX, KIND_BYTES, Control
 from rewinddb.server.cluster.elections import ElectionCounter
-from rewinddb.server.cluster.health import ClusterView, Health, judge, leaderless_cause, member_metrics
+from rewinddb.server.cluster.health import ClusterView, Health, judge, judge_quorum, leaderless_cause, member_metrics
 from rewinddb.server.cluster.health_labels import SLOW
 from rewinddb.server.cluster.leadership_transfer import SLOW_DRAIN_TIMEOUT_S, WRITE_DRAIN_TIMEOUT_S, LeadershipTransfer
 from rewinddb.server.cluster.member_queries import update_member
@@ -388,7 +388,11 @@ class Cluster:
         progress = core.tracker.progress.get(member_id) if is_tracked else None
         metrics = member_metrics(status, progress, core.log.committed, self._links.snapshot_progress(member_id))
         clock = {"clock_ahead_ms": self._member_statuses.ahead_ms(member_id)} if status is not None else {}
-        return {"health": judge(member_id, view).label, **metrics, **clock}
+        return {"health": judge(member_id, view).label, "quorum": judge_quorum(view), **metrics, **clock}
+
+    def last_heard_ms(self, member_id: int) -> int | None:
+        """Returns when a member last reported to this one, or None if it has not since this one started."""
+        return self._member_statuses.heard_ms.get(member_id)
 
     def log_malformed(self, member: int, error: Exception) -> None:
         """Logs that a member sent something malformed."""

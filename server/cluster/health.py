@@ -9,7 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
+
+from msgspec import Struct
 
 from rewinddb.consensus.tracker import Progress
 from rewinddb.server.cluster.health_labels import DAMAGED, DISK_NEARLY_FULL, SLOW, STALLED, UNREACHABLE, WITHOUT_QUORUM
@@ -183,6 +185,31 @@ def _slow_links(member: int, view: ClusterView, is_latest: bool = False) -> list
 
 def _has_fast_quorum(slow: Collection[int], view: ClusterView) -> bool:
     return 2 * sum(voter not in slow for voter in view.voters) > len(view.voters)
+
+
+class Quorum(Struct, frozen=True):
+    """Whether the cluster can commit writes, and how many more of its voters may fail. A slow voter still counts.
+
+    Attributes:
+        state: `stalled` means that the leader has its quorum, but waits for it.
+    """
+
+    state: Literal["available", "stalled", "electing", "lost"]
+    voters: int
+    reachable: int
+    needed: int
+    spare: int
+
+
+def judge_quorum(view: ClusterView) -> Quorum:
+    labels = {voter: judge(voter, view).label for voter in view.voters}
+    reachable, needed = sum(label != UNREACHABLE for label in labels.values()), len(labels) // 2 + 1
+    counts = len(labels), reachable, needed, max(reachable - needed, 0)
+    if reachable < needed:
+        return Quorum("lost", *counts)
+    if view.leader_id is None:
+        return Quorum("electing", *counts)
+    return Quorum("stalled" if labels.get(view.leader_id) in (STALLED, WITHOUT_QUORUM) else "available", *counts)
 
 
 def leaderless_cause(view: ClusterView) -> str:

@@ -85,11 +85,13 @@ class MemberStatuses:
         self._now_ms = now_ms
         self._received: dict[int, tuple[float, MemberStatus]] = {}
         self._ahead_ms: dict[int, int] = {}
+        self.heard_ms: dict[int, int] = {}  # the wall clock at the last report of each
 
     def on_status(self, member: int, message: bytes) -> MemberStatus:
         """Records a Control.STATUS message. Raises msgspec.DecodeError."""
         status = _decoder.decode(message[KIND_BYTES:])
         self._received[member] = (self._seconds(), status)
+        self.heard_ms[member] = self._now_ms()
         if status.probe is not None:
             self.delays.on_probe(member, status.probe)
         self._ahead_ms[member] = round(

@@ -25,6 +25,7 @@ from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.protected_history import PROTECTIONS, RunningWrites
+from rewinddb.server.data.write_news import LOOP_QUERIES, WriteNews
 from rewinddb.server.data.write_runs import MAX_PAUSE_MS, MIN_QUERY_ROWS, PAUSE_MS, Counts, Tally, WriteRun
 
 MIN_ROWS: Final = 1000
@@ -149,6 +150,7 @@ class DestructiveQueries:
         self.on_found: Callable[[Sequence[DestructiveQuery]], None] = lambda findings: None
         self.on_protected: Callable[[list[Effect]], None] = lambda effects: None
         self.running = RunningWrites()
+        self.news = WriteNews[Statement](lambda statement: self._uses.get(statement, (0, 0))[0])
         self._rows = rows
         self._now_ms = now_ms
         self.newest_index = newest_index
@@ -215,6 +217,8 @@ class DestructiveQueries:
             if len(self._uses) >= MAX_STATEMENTS:
                 del self._uses[next(iter(self._uses))]
             self._uses[statement] = now_ms, max(uses, 1)
+            if tally.counts.rows >= MIN_QUERY_ROWS or (uses == LOOP_QUERIES and counts.rows):
+                self.news.note(statement, now_ms)
             matters |= statement in self._runs or tally.run is not None or _may_begin_run(tally, query.text)
             matters |= tally.counts.written_bytes >= PROTECTED_BYTES
         if matters:

@@ -27,6 +27,16 @@ def test_status_warns_unless_a_vault_is_known_to_be_off_the_disk():
     assert "No vault protects" in next(vault_warnings([{**far, "state": "awaiting backup"}]))
 
 
+def with_quorum(rows, state, reachable):
+    quorum = {"state": state, "voters": 3, "reachable": reachable, "needed": 2, "spare": max(reachable - 2, 0)}
+    return [{**row, "quorum": quorum} for row in rows]
+
+
+def test_failed_drill_is_a_warning():
+    vault = {"name": "a", "state": "ok", "storage": "remote", "storage_warning": None, "restore_problem": "it failed"}
+    assert "it failed" in next(vault_warnings([vault]))
+
+
 def test_healthy_cluster_has_no_problems():
     rows = [member(1, is_leader=True), member(2), member(3)]
     assert list(cluster_problems(rows, rows[0], has_leader=True)) == []
@@ -39,7 +49,7 @@ def test_healthy_cluster_has_no_problems():
 
 def test_unreachable_member_and_remaining_quorum_are_reported():
     rows = [member(1, is_leader=True), member(2), member(3, health="unreachable", log=None, lag_entries=None)]
-    unreachable, quorum = cluster_problems(rows, rows[0], has_leader=True)
+    unreachable, quorum = cluster_problems(with_quorum(rows, "available", 2), rows[0], has_leader=True)
     assert "s3" in unreachable and "2 of 3" in quorum
     assert format_members(rows)[3].split() == ["3", "s3", "host:3", "voter", "unreachable", *"-----", "0.1.0"]
 
@@ -53,14 +63,16 @@ def test_optional_columns_are_omitted_on_a_narrow_terminal():
 
 def test_isolated_server_reports_its_staleness_and_the_remedy():
     rows = [member(1, health="unreachable"), member(2, leader_heard_ms_ago=12_340), member(3, health="unreachable")]
-    _, staleness, remedy, *_ = cluster_problems(rows, rows[1], has_leader=False)
+    _, staleness, remedy, *_ = cluster_problems(with_quorum(rows, "lost", 1), rows[1], has_leader=False)
     assert "s2" in staleness and "12.3 s" in staleness
     assert "--as-new-cluster" in remedy
 
 
 def test_new_cluster_is_not_suggested_during_an_election():
     rows = [member(1, health="unreachable"), member(2), member(3)]
-    assert "--as-new-cluster" not in " ".join(cluster_problems(rows, rows[1], has_leader=False))
+    assert "--as-new-cluster" not in " ".join(
+        cluster_problems(with_quorum(rows, "electing", 2), rows[1], has_leader=False)
+    )
 
 
 def test_clock_skew_is_reported():

@@ -10,6 +10,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import DocumentHistory
 from rewinddb.backup.recovery.queries.write_search import WritesReport
 from rewinddb.backup.service.documents import BackupJob, ScheduleDocument, TaskJob, VaultDocument
 from rewinddb.backup.service.erasure.request import ErasureJob
+from rewinddb.backup.service.history_tables import ActivityRevision
 from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.scheduler import ScheduleStatus
 from rewinddb.backup.service.succession.service import SuccessionRow
@@ -46,6 +47,7 @@ TYPES_FILE = "console/src/reql/rows.ts"
 
 STRUCTS = (
     ActivityReport,
+    ActivityRevision,
     AlertTarget,
     BackupJob,
     BranchDiff,

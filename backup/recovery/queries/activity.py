@@ -8,35 +8,32 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.queries.large_writes import (
-    DAY_MS,
-    IDLE_ENTRIES,
-    MAX_LOOP_MS,
-    LargeWriteDetector,
-    LargeWriteRow,
-    LargeWrites,
-)
+from rewinddb.backup.recovery.queries.largest_groups import DAY_MS, LargeGroup, LargestGroups
+from rewinddb.backup.recovery.queries.write_groups import QueryForm
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, overlaps
+from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, count_rows, overlaps, total_rows
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.plan import StopPoint
-from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS
+from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, table_name
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, row_changes
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
-from rewinddb.model.origin import OriginReader
+from rewinddb.model.origin import UNMARKED, OriginReader, QueryEffects, UnknownOrigin, displayed
+from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.server.jobs.pipe import SimplePipe
 
 if TYPE_CHECKING:
+    from rewinddb.backup.recovery.queries.write_series import SeriesCounter
     from rewinddb.backup.recovery.reading.query_columns import QueryColumns
 
 MINUTE_MS: Final = 60_000
 MAX_STEPS: Final = 2000
 MARGIN_MS: Final = 3_600_000  # is read around a day, for the large writes that cross midnight
+PERIOD_MARGIN_MS: Final = 600_000  # the same around a period
 
 
 class DropRow(msgspec.Struct, frozen=True):
@@ -44,6 +41,23 @@ class DropRow(msgspec.Struct, frozen=True):
     time: str
     table: str
     uuid: str
+
+
+class LargeWriteRow(msgspec.Struct, frozen=True):
+    """A `LargeGroup`."""
+
+    query: str
+    time: str
+    user: str
+    address: str
+    text: str
+    tables: list[str]
+    times: int
+    is_routine: bool
+    queries: int
+    inserted: int
+    changed: int
+    deleted: int
 
 
 class ActivityReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -91,7 +105,7 @@ def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
         written=counter.steps[PUT_ROW],
         deleted=counter.steps[DELETE_ROW],
         drops=counter.drops,
-        large=counter.large.within(request.from_ms, request.to_ms),
+        large=list(map(counter.row, counter.groups.within(request.from_ms, request.to_ms))),
         gaps=counter.gaps,
     )
 
@@ -112,13 +126,15 @@ class _ActivityCounter:
         self._unit_ms = MINUTE_MS if request.step_ms >= MINUTE_MS else 1  # long steps count whole minutes
         self._begin_ms = request.from_ms - request.from_ms % self._unit_ms
         self._end_ms = request.from_ms + steps * request.step_ms
-        low, high = request.from_ms - MAX_LOOP_MS, max(request.to_ms, self._end_ms) + MAX_LOOP_MS
+        low, high = request.from_ms - PERIOD_MARGIN_MS, max(request.to_ms, self._end_ms) + PERIOD_MARGIN_MS
         if request.whole_days:
             low, high = request.from_ms // DAY_MS * DAY_MS - MARGIN_MS, (high // DAY_MS + 1) * DAY_MS + MARGIN_MS
         self.period = max(low, 0), min(high, MAX_TIME_MS)
         self.steps = {PUT_ROW: [0] * steps, DELETE_ROW: [0] * steps}
         self.drops: list[DropRow] = []
-        self.large = LargeWrites()
+        self.groups = LargestGroups()
+        self._series: SeriesCounter | None = None
+        self._names: dict[int, str] = {}  # of each table at its last write
         self.gaps: list[tuple[str, str]] = []
         self.until_ms = 0
 
@@ -132,7 +148,6 @@ class _ActivityCounter:
                 log=span.log,
                 corrections=self._corrections,
                 only=lambda run: overlaps(run, *self.period, self._corrections),
-                needs=lambda columns: ~columns.is_query & (columns.log_index % IDLE_ENTRIES == 0),  # keeps its place
                 on_records=self._count_records,
                 progress=lambda log_index: progress("log", log_index - first, last - first),
             ).read(span.base.log_index + 1, span.last_index)
@@ -144,6 +159,24 @@ class _ActivityCounter:
                         self._count_entry(entry)
             self.until_ms = scan.walk.time_ms
 
+    def row(self, large: LargeGroup) -> LargeWriteRow:
+        group, origin = large.group, large.group.origin
+        name, tables = str(group.unlimited_id), sorted({self._names[table_id] for table_id in group.tables})
+        who, counts = (origin.user, origin.address, origin.text), total_rows(group.tables.values())
+        return LargeWriteRow(
+            name, format_time(group.first_ms), *who, tables, large.times, large.is_routine, group.queries, *counts
+        )
+
+    def _count_rows(self, part: QueryEffects) -> dict[int, list[int]]:
+        """Leaves out the rows of unknown tables and of unfinished restores."""
+        catalog, counts = self._catalog, count_rows(part, self._catalog.tables.__contains__)
+        for table in [catalog.tables[table_id] for table_id in counts]:
+            if is_scratch(catalog.databases_by_uuid[table.database]):
+                del counts[table.table_id]
+            else:
+                self._names[table.table_id] = str(table_name(catalog, table))
+        return counts
+
     def _count_entry(self, entry: ScannedEntry) -> None:
         deletions = [row is None for _, key, row in row_changes(entry.effects) if key != HIDDEN_KEY]
         self._add(PUT_ROW, entry.time_ms, len(deletions) - sum(deletions))
@@ -151,13 +184,20 @@ class _ActivityCounter:
         for table, name, was_scratch in entry.dropped:
             if not was_scratch and self._request.from_ms <= entry.time_ms < self._request.to_ms:
                 self.drops.append(DropRow(entry.log_index, format_time(entry.time_ms), str(name), table.uuid))
-        LargeWriteDetector(self.large).read(entry.log_index, entry.time_ms, entry.queries, self._catalog)
+        for part in entry.queries:
+            # Older logs record neither the query nor which rows were new.
+            if part.origin != UNMARKED and (counts := self._count_rows(part)):
+                form = QueryForm.ONE_ROW if len(part.effects) == 1 else QueryForm.MANY_ROWS
+                form = QueryForm.ALONE if entry.catalog_effects or isinstance(part.origin, UnknownOrigin) else form
+                self.groups.add(part.query, displayed(part.origin), form, entry.log_index, entry.time_ms, counts, ())
+        self.groups.trim()
 
     def _count_records(self, columns: QueryColumns) -> None:
-        from rewinddb.backup.recovery.queries.large_write_samples import detect_large_writes  # imports NumPy
+        from rewinddb.backup.recovery.queries.write_series import SeriesCounter  # imports NumPy
 
-        if len(columns := columns[columns.during(*self.period)]):
-            detect_large_writes(self.large, columns, self._catalog)
+        columns = columns[columns.during(*self.period)]
+        self._series = self._series or SeriesCounter(self.groups, None, self._count_rows, is_each=False, hides=False)
+        self._series.add(columns, since_index=0)
         if len(columns := columns[columns.during(self._begin_ms, min(self._end_ms + self._unit_ms, MAX_TIME_MS))]):
             for kind in self.steps:
                 for time_ms, rows in columns.totals(kind, self._unit_ms):

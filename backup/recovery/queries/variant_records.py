@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 
-from rewinddb.backup.recovery.queries.large_writes import MIN_ROWS
+from rewinddb.backup.recovery.queries.write_groups import MIN_ROWS
 from rewinddb.backup.recovery.queries.write_variants import (
     BURST_QUERIES,
     MAX_TEXTS,

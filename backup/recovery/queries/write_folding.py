@@ -16,8 +16,14 @@ from itertools import chain, islice
 from operator import attrgetter, itemgetter
 from typing import Final
 
-from rewinddb.backup.recovery.queries.large_writes import MAX_LOOP_MS, MIN_LOOP_ROWS, MIN_ROWS
-from rewinddb.backup.recovery.queries.write_groups import NO_QUERY, QueryForm, WriteGroup, WriteGrouper
+from rewinddb.backup.recovery.queries.write_groups import (
+    MIN_LOOP_ROWS,
+    MIN_ROWS,
+    NO_QUERY,
+    QueryForm,
+    WriteGroup,
+    WriteGrouper,
+)
 from rewinddb.backup.recovery.reading.query_scan import total_rows
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.origin import Origin, QueryId
@@ -28,6 +34,7 @@ MAX_RECENT_QUERIES: Final = 20_000  # whose row counts are kept, in case they wr
 MAX_ADDRESSES: Final = 100_000  # that are counted, in all shapes together
 MAX_OLDER_DROPS: Final = 100  # that are listed beyond the limit
 MAX_OLDER_LARGE: Final = 20
+MAX_LOOP_MS: Final = 600_000  # a longer group is ordinary traffic
 ANY_ADDRESS: Final = "*"  # in the origin of a folded group
 
 FOLDABLE: Final = (QueryForm.ONE_ROW, QueryForm.MANY_ROWS)

@@ -20,6 +20,8 @@ from rewinddb.model.catalog_changes import DROPPED, CatalogChange
 from rewinddb.model.origin import Origin, QueryId, key_digest
 
 MAX_GAP_MS: Final = 60_000
+MIN_ROWS: Final = 20  # that a query must change or delete to count as large
+MIN_LOOP_ROWS: Final = 100  # the same for a loop of small queries
 MAX_ACTIVE: Final = 10_000  # groups that are kept in case their queries write again
 MAX_CHANGES: Final = 100  # catalog changes per group
 NO_TABLE: Final = 0  # table IDs begin at 1

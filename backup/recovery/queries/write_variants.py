@@ -16,9 +16,8 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final
 
-from rewinddb.backup.recovery.queries.large_writes import MIN_ROWS
 from rewinddb.backup.recovery.queries.write_folding import FoldingGrouper
-from rewinddb.backup.recovery.queries.write_groups import NO_QUERY, WriteGroup
+from rewinddb.backup.recovery.queries.write_groups import MIN_ROWS, NO_QUERY, WriteGroup
 from rewinddb.backup.recovery.reading.query_scan import total_rows
 from rewinddb.model.origin import Origin, QueryId
 

@@ -405,7 +405,8 @@ def _subject(job: ErasureJob) -> str:
 
 def describe_erasure(job: ErasureJob) -> LogEvent:
     """Describes a finished erasure for `backup_log`."""
-    outcome = "failed" if job.state != SUCCESSFUL else "planned" if job.dry_run else "successful"
+    failure = "preview failed" if job.dry_run else "failed"
+    outcome = failure if job.state != SUCCESSFUL else "planned" if job.dry_run else "successful"
     reason = "" if job.error is None else f": {job.error}"
     fields = {name: getattr(job, name) for name in ("name", "rows", "log_index", "purge", "seconds", "error")}
     message = f"erasure {outcome}: {_subject(job)}, by {job.requested_by}{reason}"

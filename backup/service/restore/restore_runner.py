@@ -478,7 +478,7 @@ def _preview(target: TableToRestore, rows: int, inserted: int, changed: int, del
 def describe_restore(job: RestoreJob) -> LogEvent:
     """Describes a finished restore for `backup_log`."""
     if job.state != SUCCESSFUL:
-        event, details = "restore failed", f": {job.error}"
+        event, details = "restore preview failed" if job.dry_run else "restore failed", f": {job.error}"
     elif job.dry_run:
         event, details = "restore planned", ""
     else:

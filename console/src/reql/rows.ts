@@ -11,6 +11,12 @@ export interface ActivityReport {
   gaps: [string, string][];
 }
 
+export interface ActivityRevision {
+  revision: string;
+  log_index: number;
+  time: string;
+}
+
 export interface AlertTarget {
   name: string;
   kind: string;
@@ -474,6 +480,7 @@ export interface LargeWriteRow {
   text: string;
   tables: string[];
   times: number;
+  is_routine: boolean;
   queries: number;
   inserted: number;
   changed: number;
@@ -483,6 +490,16 @@ export interface LargeWriteRow {
 export interface LargestQuery {
   query: string;
   rows: number;
+}
+
+export interface LastCheck {
+  time: Timestamp;
+  state: string;
+  depth: string | null;
+  problems: number;
+  error: string | null;
+  restore_seconds: number | null;
+  newer_images: number;
 }
 
 export interface LastComparison {
@@ -551,6 +568,8 @@ export interface MemberRow {
   joined: Timestamp;
   about: Record<string, unknown>;
   health: string;
+  quorum: Quorum;
+  last_heard?: Timestamp;
   log: Record<string, number> | null;
   lag_entries: number | null;
   longest_stall_ms?: number;
@@ -621,6 +640,14 @@ export interface QueryStatsRow {
   index: string | null;
   advice: IndexAdvice | null;
   servers: string[];
+}
+
+export interface Quorum {
+  state: 'available' | 'electing' | 'lost' | 'stalled';
+  voters: number;
+  reachable: number;
+  needed: number;
+  spare: number;
 }
 
 export interface RateHistoryRow {
@@ -1141,6 +1168,9 @@ export interface VaultStatus {
   servers: Record<string, string>;
   storage: string | null;
   storage_warning: string | null;
+  last_drill: LastCheck | null;
+  last_verification: LastCheck | null;
+  restore_problem: string | null;
 }
 
 export interface VersionRow {

@@ -131,6 +131,23 @@ def test_activity_includes_the_present_millisecond(source, step_s):
 
 
 @pytest.mark.slow
+def test_revision_of_activity_changes_only_with_news(source):
+    def is_news(query):
+        before = source.ask(SYSTEM.table("activity").get("revision")["revision"])
+        source.ask(query)
+        source.pass_time(1)
+        return source.ask(SYSTEM.table("activity").get("revision")["revision"]) != before
+
+    assert not is_news(r.table("t").insert([{"id": key} for key in range(100, 130)]))
+    assert not is_news(r.table("t").get(100).update({"n": 1}))
+    assert is_news(r.table("t").update({"n": 2}))
+    assert not is_news(
+        SYSTEM.table("restores").insert({"to": "index:1", "table": "no.t", "dry_run": True, "wait": True})
+    )
+    assert is_news(r.table_drop("t"))
+
+
+@pytest.mark.slow
 def test_vault_contents(source):
     found = source.ask(SYSTEM.table("vault_contents").get("main"))
     assert (found["id"], found["url"], len(found["images"])) == ("main", source.url("main"), 1)

@@ -4,7 +4,9 @@ import pytest
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import LeadershipLost, NotLeader, ReqlError
+from rewinddb.reql.context.index_suggestion import IndexSuggestion
 from rewinddb.reql.context.query_stats import ENTRY_BYTES, Call, QueryStats
 from rewinddb.reql.context.responses import DeferredResponse
 from rewinddb.reql.syntax.query_text import ShapeTexts
@@ -111,6 +113,28 @@ def test_index_is_advised_and_then_used(world):
     world.run(TABLE.filter({"email": "secret2"}))
     assert (by_query(world)[text].index, by_query(world)[text].rows_read) == ("by_email", 101)
     assert "secret" not in repr(world.query_stats.snapshot())
+
+
+def test_nested_field_is_advised_unless_its_name_is_data(world):
+    voter = r.expr(list("abcdefghijklmnopqrst"))[r.row["id"] % 20]
+    world.run(TABLE.update({"home": {"zip": r.row["id"]}, "votes": r.object(voter, r.row["id"])}))
+    world.query_stats.take()
+    world.run(TABLE.filter(r.row["home"]["zip"] == 3))
+    world.run(TABLE.filter(r.row["votes"]["d"] == 3))
+    assert [one.advice and one.advice.path for one in world.query_stats.snapshot()] == [("home", "zip"), None]
+
+
+def test_advice_survives_a_report_during_the_scan(world):
+    """A reader reports its totals every second, which may be between the advice and the end of the query."""
+    stats, server = world.query_stats, QueryStats(1 << 20, Catalog)
+    advice = IndexSuggestion.of("test", "t", (("email",),))
+    call = Call(stats, lambda: 0.0, "admin", ShapeTexts([39, [[15, ["t"]], {"email": 1}]]), ())
+    call.advise(lambda: advice)
+    server.add_all(stats.take(), 0.0)
+    assert [one for one in server.snapshot() if one.advice] == []
+    call.record(100, "", 1)
+    server.add_all(stats.take(), 0.0)
+    assert [one.calls for one in server.snapshot() if one.advice == advice] == [1]
 
 
 def test_advice_that_no_longer_holds_is_withdrawn(world):

@@ -103,6 +103,12 @@ def test_failing_target_is_reported_to_the_others(members, web, monkeypatch):
     assert alert["info"]["target"] == "gone" and "secret" not in str(web.documents)
     on_beta = list(members.named("beta").issues.current(members.leader.machine.catalog))
     assert {issue.kind for issue in on_beta} == {"backup_too_old", "alerts_undelivered"}
+    members.let_lead("beta")
+    members.leader.pass_time(200)
+    assert "alerts_undelivered" in {
+        issue.kind for issue in members.leader.issues.current(members.leader.machine.catalog)
+    }
+    assert all(one["status"] == "firing" for document in web.documents for one in document["alarms"])
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ import pytest
 
 from rewinddb.consensus.tracker import Inflights, Progress
 from rewinddb.server.cluster import progress
-from rewinddb.server.cluster.health import ClusterView, judge, leaderless_cause, member_metrics
+from rewinddb.server.cluster.health import ClusterView, judge, judge_quorum, leaderless_cause, member_metrics
 from rewinddb.server.cluster.link_delays import RoundTrips
 from rewinddb.server.cluster.member_status import MemberStatus
 from rewinddb.server.cluster.progress import Cause
@@ -125,3 +125,11 @@ def test_substitute_must_be_measured_and_ready(status, is_sound, takes_clients):
 def test_slow_leader_yields_only_to_a_much_faster_member(other, faster):
     leader = MemberStatus(slow_seconds=15, progress=progress.Progress(is_slow_leader=True))
     assert judge(1, view(leader, other, missing=[3])).faster_members == faster
+
+
+def test_slow_voters_count_towards_the_quorum():
+    slow = losing(Cause.DISK)
+    views = view(b=slow, c=slow), view(missing=[2]), view(leader=None), view(leader=None, missing=[1, 2])
+    assert judge(2, views[0]).label == "slow"
+    found = [(quorum.state, quorum.reachable, quorum.spare) for quorum in map(judge_quorum, views)]
+    assert found == [("available", 3, 1), ("available", 2, 0), ("electing", 3, 1), ("lost", 1, 0)]

@@ -7,6 +7,7 @@ from rethinkdb import r
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.model.errors import ReqlPermissionError
+from rewinddb.server.cluster.health import Quorum
 from rewinddb.server.cluster.invitations import MAX_INVITATIONS, invitations_table
 from rewinddb.server.cluster.join_protocol import decode_token, invitation_key
 from rewinddb.server.cluster.members import LEARNER, REMOVED, VOTER, Member, read_member_documents, role_of
@@ -36,8 +37,11 @@ class FakeCluster:
     def status_of(self, member_id):
         return None
 
+    def last_heard_ms(self, member_id):
+        return None
+
     def member_status_fields(self, member):
-        return {"health": "ok"}
+        return {"quorum": Quorum("available", 3, 3, 2, 1), "health": "ok"}
 
     def transfer_to(self, member_id):
         self.leader_id = member_id

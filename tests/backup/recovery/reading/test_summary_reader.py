@@ -10,8 +10,7 @@ import msgspec
 import pytest
 
 from rewinddb.backup.recovery.queries import (
-    large_write_samples,
-    large_writes,
+    largest_groups,
     variant_records,
     write_groups,
     write_series,
@@ -142,20 +141,19 @@ def test_undo_of_a_rare_user_is_that_of_a_full_scan(tmp_path: Path, monkeypatch:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_more_loops_than_a_day_lists(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
+def test_more_loops_than_are_listed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     """They overlap, and cross midnight."""
-    for module in (large_writes, large_write_samples):
-        monkeypatch.setattr(module, "MIN_LOOP_ROWS", 10)
-    monkeypatch.setattr(large_writes, "MAX_PER_DAY", 2)
+    monkeypatch.setattr(largest_groups, "MIN_LOOP_ROWS", 10)
+    monkeypatch.setattr(largest_groups, "MAX_LISTED", 4)
     past, rng = routine(tmp_path, 1), random.Random(seed)
-    past.later_ms += large_writes.DAY_MS - 150_000
+    past.later_ms += largest_groups.DAY_MS - 150_000
     for _ in range(600):
         past.later_ms -= 600
         past.marks = OriginMarks()
         past.by(WritingQuery("app", "", f"loop {rng.randrange(5)}"), put_row(1, 1))
     past.ship()
     source = source_of({"vault": past.access})
-    request = FindActivity(from_ms=0, to_ms=2 * large_writes.DAY_MS, step_ms=3_600_000, source=source)
+    request = FindActivity(from_ms=0, to_ms=2 * largest_groups.DAY_MS, step_ms=3_600_000, source=source)
     expected = find_activity(request, NullPipe())
     add_vault_filters(past.vault)
     assert find_activity(request, NullPipe()) == expected

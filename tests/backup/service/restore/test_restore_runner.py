@@ -390,7 +390,7 @@ def test_document_restore_is_unwatched_and_reports_missing_keys(server: Server, 
     [
         ("successful", False, "restore successful: n: 5 rows in 2 s"),
         ("successful", True, "restore planned: n"),
-        ("failed", True, "restore failed: n: why"),
+        ("failed", True, "restore preview failed: n: why"),
     ],
 )
 def test_backup_log_event(state, dry_run, message) -> None:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
-from rewinddb.backup.recovery.queries import large_writes
-from rewinddb.backup.recovery.queries.large_writes import DAY_MS, MAX_PER_DAY, MIN_ROWS, LargeWriteDetector, LargeWrites
-from rewinddb.model.catalog import Catalog
+from rewinddb.backup.recovery.queries import largest_groups, write_groups
+from rewinddb.backup.recovery.queries.activity import FindActivity, _ActivityCounter
+from rewinddb.backup.recovery.queries.largest_groups import DAY_MS
+from rewinddb.backup.recovery.queries.write_groups import MIN_LOOP_ROWS, MIN_ROWS
+from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.origin import OriginReader, WritingQuery, catalog_mark
 from tests.backup.history_requests import as_json
@@ -17,11 +19,11 @@ HOUR_MS = 3_600_000
 
 
 class Log:
-    """Feeds entries to a detector."""
+    """Feeds entries to the counter of `activity`."""
 
     def __init__(self) -> None:
-        self.known = LargeWrites()
-        self.catalog = Catalog()
+        self.counter = _ActivityCounter(FindActivity(from_ms=0, to_ms=10 * DAY_MS, step_ms=DAY_MS), ())
+        self.catalog = self.counter._catalog
         for effect in (
             (int(Kind.CREATE_DATABASE), "d", "shop"),
             (int(Kind.CREATE_TABLE), 1, "t1", "d", "items", "id", {}),
@@ -29,7 +31,7 @@ class Log:
         ):
             self.catalog.apply(effect)
         self._marks = WindowedMarks()
-        self._reader, self._origins = LargeWriteDetector(self.known), OriginReader()
+        self._origins = OriginReader()
         self.log_index = 0
 
     def write(self, query: WritingQuery, time_ms: int, puts: int = 0, deletes: int = 0, new: int = 0, table: int = 1):
@@ -48,10 +50,12 @@ class Log:
         query.began(self.log_index, 0)
 
     def reported(self, from_ms: int = 0, to_ms: int = 10 * DAY_MS):
-        return as_json(self.known.within(from_ms, to_ms))
+        return as_json(list(map(self.counter.row, self.counter.groups.within(from_ms, to_ms))))
 
     def read(self, log_index: int, time_ms: int, effects) -> None:
-        self._reader.read(log_index, time_ms, self._origins.read(log_index, effects), self.catalog)
+        self.counter._count_entry(
+            ScannedEntry(log_index, time_ms, [], [], self._origins.read(log_index, effects), (), ())
+        )
 
 
 def test_large_update_is_found_among_single_writes():
@@ -62,7 +66,8 @@ def test_large_update_is_found_among_single_writes():
             log.write(WritingQuery("app", "10.0.0.1", "r.table(…).get(…).update(…)"), minute * 60_000, puts=1)
         if 20 <= minute < 25:
             log.write(mistake, minute * 60_000, puts=460)
-    [reported] = log.reported()
+    reported, traffic = log.reported()
+    assert traffic["is_routine"]
     assert reported == {
         "query": "106",
         "time": "1970-01-01T00:20:00.000Z",
@@ -74,9 +79,10 @@ def test_large_update_is_found_among_single_writes():
         "changed": 2300,
         "deleted": 0,
         "times": 1,
+        "is_routine": False,
         "queries": 1,
     }
-    assert log.reported(from_ms=21 * 60_000) == log.reported(to_ms=20 * 60_000) == []
+    assert (log.reported(from_ms=21 * 60_000), log.reported(to_ms=20 * 60_000)) == ([], [traffic])
 
 
 def test_row_by_row_query_is_summed():
@@ -85,7 +91,7 @@ def test_row_by_row_query_is_summed():
     for at in range(30):
         log.write(slow, at, deletes=1, table=1 + at % 2)
     [reported] = log.reported()
-    assert (reported["deleted"], reported["tables"]) == (30, ["shop.orders", "shop.items"])
+    assert (reported["deleted"], reported["tables"]) == (30, ["shop.items", "shop.orders"])
 
 
 def test_query_may_start_with_catalog_change():
@@ -110,29 +116,28 @@ def test_hourly_job_is_reported_once_per_day():
         if hour == 30:
             log.write(WritingQuery("anna", "", "mistake"), hour * HOUR_MS, puts=100)
     assert [(reported["user"], reported["deleted"], reported["times"]) for reported in log.reported()] == [
-        ("cron", 1023, 24),
-        ("cron", 1023, 24),
         ("anna", 0, 1),
+        ("cron", 1023, 24),
+        ("cron", 1023, 24),
     ]
 
 
-def test_only_largest_of_a_day_are_kept():
+def test_frequent_job_does_not_evict_a_smaller_mistake(monkeypatch):
+    monkeypatch.setattr(largest_groups, "MAX_KEPT", 5)
+    monkeypatch.setattr(write_groups, "MAX_ACTIVE", 4)
     log = Log()
-    for number in range(3 * MAX_PER_DAY):
-        log.write(WritingQuery("app", "", f"form {number}"), number, puts=MIN_ROWS + (number * 7) % (3 * MAX_PER_DAY))
-    rows = [reported["changed"] for reported in log.reported()]
-    assert rows == sorted(range(MIN_ROWS + 2 * MAX_PER_DAY, MIN_ROWS + 3 * MAX_PER_DAY), reverse=True)
+    log.write(WritingQuery("anna", "", "mistake"), 0, puts=MIN_ROWS)
+    for number in range(100):
+        log.write(WritingQuery("cron", "", "clean"), number * 120_000, deletes=100)
+    assert [(one["user"], one["is_routine"]) for one in log.reported()] == [("anna", False), ("cron", True)]
+    assert log.counter.groups._count < 20
 
 
-def test_finished_queries_are_evicted(monkeypatch):
-    """A log may hold millions of them."""
-    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 10)
-    log, lasting = Log(), WritingQuery("anna", "10.0.0.1", "row by row")
-    for number in range(500):
-        log.write(WritingQuery("bob", "10.0.0.2", f"query {number}"), number, puts=2)
-        log.write(lasting, number, puts=1)
-    assert len(log.known.running) < 30
-    assert str(lasting.entry) in log.known.running
+def test_batches_are_one_accident_with_their_last_row():
+    log = Log()
+    for number, rows in enumerate((100, 100, 100, 1)):
+        log.write(WritingQuery("anna", "", "empty"), number, deletes=rows)
+    assert brief(log) == [("1..4", 0, 301, 1)]
 
 
 def test_log_without_origins_reports_nothing():
@@ -163,24 +168,18 @@ def test_time_range_selects_by_query_start(monkeypatch):
         for to_ms in (*times, *(time_ms + 1 for time_ms in times)):
             rows = [30 - number for number, time_ms in enumerate(times) if from_ms <= time_ms < to_ms]
             assert [one["changed"] for one in log.reported(from_ms, to_ms)] == rows
-    monkeypatch.setattr(large_writes, "MAX_REPORTED", 2)
+    monkeypatch.setattr(largest_groups, "MAX_LISTED", 2)
     assert [one["changed"] for one in log.reported()] == [30, 29]
 
 
-def test_queries_of_one_origin_are_merged_into_largest():
+def test_workers_on_several_hosts_are_one_occasion():
     log = Log()
-    first, later = WritingQuery("cron", "a", "clean"), WritingQuery("cron", "b", "clean")
-    for query, rows, reported in (
-        (first, MIN_ROWS, ("1", MIN_ROWS, 0, 1)),
-        (first, 10, ("1", MIN_ROWS + 10, 0, 1)),
-        (later, MIN_ROWS, ("1", MIN_ROWS + 10, 0, 2)),
-        (later, 10, ("1", MIN_ROWS + 10, 0, 2)),
-        (later, 1, ("3", MIN_ROWS + 11, 0, 2)),
-    ):
-        log.write(query, 0, puts=rows)
-        assert brief(log) == [reported]
-    log.write(WritingQuery("anna", "a", "clean"), 0, puts=MIN_ROWS)
-    assert [(one["user"], one["times"]) for one in log.reported()] == [("cron", 2), ("anna", 1)]
+    for time_ms in (0, HOUR_MS):
+        for address in "abc":
+            log.write(WritingQuery("cron", address, "clean"), time_ms, puts=MIN_ROWS)
+    assert [(one["times"], one["is_routine"]) for one in log.reported()] == [(2, False)] * 6
+    log.write(WritingQuery("cron", "b", "clean"), 2 * HOUR_MS, puts=2 * MIN_ROWS)
+    assert brief(log) == [("7", 2 * MIN_ROWS, 0, 3)]
 
 
 def test_scratch_and_unknown_tables_are_ignored():
@@ -195,16 +194,7 @@ def test_scratch_and_unknown_tables_are_ignored():
     ]
 
 
-def test_only_multi_row_queries_are_tracked_until_idle(monkeypatch):
-    monkeypatch.setattr(large_writes, "IDLE_ENTRIES", 4)
-    log, kept = Log(), []
-    for index in range(1, 13):
-        log.write(WritingQuery("app", "", "update"), 0, puts=2 if index in (4, 5) else 1)
-        kept.append("".join(log.known.running))
-    assert kept == ["", "", "", "4", "45", "45", "45", "5", "5", "5", "5", ""]
-
-
-def test_skipped_first_write_counts_as_one_row():
+def test_query_may_begin_with_one_row():
     log, query = Log(), WritingQuery("anna", "", "growing")
     log.write(query, 0, deletes=1)
     log.write(WritingQuery("app", "", "update"), 0, puts=1)
@@ -224,18 +214,18 @@ def test_loop_of_single_updates_is_reported_under_one_id():
     for number in range(200):
         log.write(WritingQuery("anna", "10.0.0.7", "update"), number * 10, puts=1)
         log.write(WritingQuery("app", "10.0.0.1", "insert"), number * 10, puts=1, new=1)
-    log.write(WritingQuery("anna", "10.0.0.7", "update"), 60_000, puts=1)  # after a pause
+    log.write(WritingQuery("anna", "10.0.0.7", "update"), 70_000, puts=1)  # after a pause
     [loop] = log.reported()
     assert (loop["query"], loop["queries"], loop["changed"], loop["times"]) == ("1..399", 200, 200, 1)
 
 
 def test_steady_traffic_is_routine_and_displaces_no_other_write(monkeypatch):
-    monkeypatch.setattr(large_writes, "MAX_PER_DAY", 1)
+    monkeypatch.setattr(largest_groups, "MAX_LISTED", 1)
     log = Log()
     log.write(WritingQuery("anna", "", "large"), 0, puts=MIN_ROWS)
     for time_ms in range(0, HOUR_MS, 4000):
         log.write(WritingQuery("app", "", "update"), time_ms, puts=1)
-    assert [(one["user"], one["times"]) for one in log.reported()] == [("anna", 1), ("app", 6)]
-    for _ in range(large_writes.MIN_LOOP_ROWS):
+    assert [(one["user"], one["is_routine"]) for one in log.reported()] == [("anna", False), ("app", True)]
+    for _ in range(MIN_LOOP_ROWS):
         log.write(WritingQuery("bob", "", "delete"), HOUR_MS, deletes=1)
     assert [one["user"] for one in log.reported()] == ["anna", "bob"]
