@@ -44,9 +44,10 @@ def format_history(result: Row, limit: int | None, width: int | None) -> list[st
 def _with_previous_rows(oldest_first: Sequence[Row]) -> Iterator[tuple[Row, Row | None]]:
     """Pairs each version with the row before it in the same table, since several tables may have had the name."""
     rows: dict[str, Row | None] = {}
+    last_of_entry = {(version["log_index"], version["table_id"]): version for version in oldest_first}
     for version in oldest_first:
         table_id = version["table_id"]
-        yield version, rows.get(table_id)
+        yield version | {"is_target": last_of_entry[version["log_index"], table_id] is version}, rows.get(table_id)
         rows[table_id] = version["row"]
 
 
@@ -64,7 +65,10 @@ def _format_versions(versions: Sequence[tuple[Row, Row | None]], table: str, wid
     for start, (version, previous) in zip(starts, versions, strict=True):
         parts = _describe(version, previous, room)
         parts += [f"in {version['table']}"] if version["table"] != table else []
-        parts += [f"as of index:{version['log_index']}"] if version["log_index"] < last_indexes[version["time"]] else []
+        if not version["is_target"]:
+            parts.append("overwritten in the same log entry")
+        elif version["log_index"] < last_indexes[version["time"]]:
+            parts.append(f"as of index:{version['log_index']}")
         parts += ["the log before this is missing"] if version["gap"] else []
         parts = [escape_line(part) for part in (*(f"{one}," for one in parts[:-1]), parts[-1])]
         lines = [piece for line in fill(parts, room) for piece in wrap(line, room)] if width else [" ".join(parts)]

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from rewinddb.app.components.storage import Storage
 from rewinddb.conf.settings import Settings
 from rewinddb.operating_system.os_calls import monotonic_seconds
-from rewinddb.reql.context.data import Data
+from rewinddb.reql.context.env import PastData
 from rewinddb.reql.context.query_stats import QueryStats
 from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server import VERSION
@@ -51,7 +51,7 @@ class QueryServices:
         *,
         reactor: Any,
         cache_bytes: int,
-        past_data: Callable[..., Data],
+        past_data: Callable[..., PastData],
     ) -> None:
         server_info = build_server_info(settings, storage.directory, cache_bytes)
         self.system_tables = SystemTables(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
@@ -119,6 +119,13 @@ class Threads(Protocol):
         """Runs a long call that releases the GIL off the reactor thread."""
 
 
+class PastData(NamedTuple):
+    """The data at a recovery target, and the target's time, or else that of the last log entry before it."""
+
+    data: Data
+    time_s: float
+
+
 class World(Protocol):
     """The services and settings shared by all queries of a server."""
 
@@ -127,7 +134,7 @@ class World(Protocol):
     def data_at(self, env: Env, view: str) -> Data:
         """Returns the data of a view (a row of `rethinkdb.views`)."""
 
-    def past_data(self, env: Env, at: Any) -> Data:
+    def past_data(self, env: Env, at: Any) -> PastData:
         """Returns the data at a past point in time, given as a time value or a string."""
 
     system: SystemTables
@@ -312,6 +319,10 @@ class Env:
         if self._now is None:
             self._now = self.world.now_s()
         return self._now
+
+    def move_to(self, past: PastData) -> None:
+        """Makes the query read a past state, whose time is also that of `r.now()`."""
+        self.data, self._now = past
 
     def note_time(self) -> None:
         """Gives the query a timestamp that is exact as a recovery target."""

@@ -573,7 +573,7 @@ class ReqlEvaluator:
         if "view" in options:
             env.data = self._world.data_at(env, as_string(env, options["view"]))
         if "at" in options:
-            env.data = self._world.past_data(env, options["at"])
+            env.move_to(self._world.past_data(env, options["at"]))
             if env.read_mode == "single" and self._world.data.catalog.derived(replaced_cluster):
                 env.read_mode = "outdated"  # its own past is right, and a rescue of its last writes reads it
         env.resolved.clear()  # the options were evaluated in the present

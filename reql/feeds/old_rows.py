@@ -114,7 +114,7 @@ class OldRows:
             if not missing or log_index in self._unreadable:
                 return
             try:
-                past = env.world.past_data(env, f"index:{log_index}") if log_index else None
+                past = env.world.past_data(env, f"index:{log_index}").data if log_index else None
                 if past is not None and self._table_id not in past.catalog.tables:  # a restore was still writing it
                     self._unreadable.add(log_index)
                     return

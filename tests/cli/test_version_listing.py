@@ -9,7 +9,9 @@ VERSION = {"time": "2026-03-01T12:00:00.000Z", "change": "changed", "table": "d.
 
 
 def listing(*versions, width=None):
-    versions = [{**VERSION, "table_id": "t", "gap": False, "log_index": 7, **one} for one in versions]
+    versions = [
+        {**VERSION, "table_id": "t", "gap": False, "log_index": 7 + at, **one} for at, one in enumerate(versions)
+    ]
     result = {"table": "d.t", "known_since_log_index": 0, "known_since": None, "versions": versions}
     return format_history(result, None, width)
 
@@ -22,9 +24,9 @@ def test_each_version_has_a_line_with_its_changed_fields():
         {"row": None, "change": "deleted", "gap": True},
     ) == [
         "TIME                      USER  QUERY  CHANGE",
-        '2026-03-01T12:00:00.000Z  -     -      existed {"x": 0, "a": {"b": 1, "c": 2}}',
-        '2026-03-01T12:00:00.000Z  ann   7      created {"n": 1}, in d.new',
-        "2026-03-01T12:00:00.000Z  ann   7      a.b: 1 -> 5, x: 0 -> (missing), y: (missing) -> null",
+        '2026-03-01T12:00:00.000Z  -     -      existed {"x": 0, "a": {"b": 1, "c": 2}}, as of index:7',
+        '2026-03-01T12:00:00.000Z  ann   7      created {"n": 1}, in d.new, as of index:8',
+        "2026-03-01T12:00:00.000Z  ann   7      a.b: 1 -> 5, x: 0 -> (missing), y: (missing) -> null, as of index:9",
         "2026-03-01T12:00:00.000Z  ann   7      deleted, the log before this is missing",
         "4 versions",
     ]
@@ -44,3 +46,8 @@ def test_long_changes_fit_the_terminal(width):
 def test_version_that_shares_its_millisecond_with_a_later_one_shows_its_log_index():
     _, first, second, _ = listing({"row": {"n": 1}}, {"row": {"n": 2}, "log_index": 8})
     assert first.endswith("as of index:7") and "index:" not in second
+
+
+def test_only_the_last_version_of_a_log_entry_is_offered_as_a_target():
+    _, first, second, *_ = listing({"row": {"n": 1}}, {"row": {"n": 2}, "log_index": 7}, {"row": {"n": 3}})
+    assert first.endswith("overwritten in the same log entry") and second.endswith("n: 1 -> 2, as of index:7")

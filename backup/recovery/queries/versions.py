@@ -2,7 +2,8 @@
 
 Tables are matched by name: the versions are those of every table that had the name in the searched period. A first pass
 over the log finds these tables, and a second one reads the writes to the key in them. Both skip what the key filters
-rule out, and neither keeps more versions than were requested.
+rule out, and neither keeps more versions than were requested. Each query that changed the row makes one version, also
+if it shares its log entry with others. So does a restore in place that changed it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from msgspec import Struct
 from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry
+from rewinddb.backup.recovery.reading.query_scan import QueryScan
+from rewinddb.backup.recovery.reading.row_versions import VersionReader
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN, NotFoundAtTarget, OutsideHistory
 from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
@@ -29,8 +31,8 @@ from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect, row_changes
-from rewinddb.model.effect_types import KeepTable, ReviveTable, RowEffect, SingleRowEffect
+from rewinddb.model.effect import row_changes
+from rewinddb.model.effect_types import ReviveTable, SingleRowEffect
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import (
     UNMARKED,
@@ -44,12 +46,14 @@ from rewinddb.model.origin import (
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.users import HISTORY
+from rewinddb.reql.context.historical_permissions import latest_successor
 
 EXISTED: Final = "stood"  # the document existed when the known history begins
 CREATED: Final = "created"
 CHANGED: Final = "changed"
 DELETED: Final = "deleted"
 DROPPED: Final = "table dropped"
+CARRIED_OVER: Final = ""  # by a restore in place; it is not listed
 
 UNCERTAIN_VERSIONS: Final = 2
 """The number of versions that may be wrong when a table's writes are read from the middle of its history.
@@ -67,11 +71,6 @@ class _Identity(NamedTuple):
     uuid: str
     name: TableName
 
-    @classmethod
-    def of(cls, catalog: Catalog, table_id: int) -> _Identity:
-        table = catalog.tables[table_id]
-        return cls(table.database, table.uuid, table_name(catalog, table))
-
 
 @dataclass(frozen=True, slots=True)
 class DocumentVersion:
@@ -80,7 +79,8 @@ class DocumentVersion:
     Attributes:
         row: its JSON text; None if it was deleted.
         gap: the log before it is missing, so there may have been other versions.
-        query, origin: the query that wrote it; empty if unknown.
+        by: the query that wrote it, if known.
+        latest_uuid: that of its table, or of the one that a restore put in its place.
     """
 
     log_index: int
@@ -90,12 +90,16 @@ class DocumentVersion:
     identity: _Identity
     row: bytes | None
     gap: bool = False
-    query: str = ""
-    origin: Origin | UnknownOrigin = UNMARKED
+    by: QueryEffects | None = None
+    latest_uuid: str = ""
 
     @property
     def table(self) -> TableName:
         return self.identity.name
+
+    @property
+    def origin(self) -> Origin | UnknownOrigin:
+        return UNMARKED if self.by is None else self.by.origin
 
     def as_row(self) -> VersionRow:
         return VersionRow(
@@ -103,10 +107,10 @@ class DocumentVersion:
             format_time(self.time_ms),
             self.change,
             str(self.table),
-            self.identity.uuid,
+            self.latest_uuid,
             None if self.row is None else d.loads(self.row),
             self.gap,
-            self.query or None,
+            None if self.by is None or self.origin == UNMARKED else str(self.by.query),
             *displayed(self.origin),
         )
 
@@ -146,13 +150,14 @@ class _Survey:
 
 
 class _Write(NamedTuple):
-    """What one entry made of the document in one table."""
+    """What one query or change of the catalog made of the document in one table. `was` is the row that it replaced."""
 
-    row: bytes | None
+    table_id: int
     table: _Identity
-    is_drop: bool = False
+    was: bytes | None
+    row: bytes | None
     by: QueryEffects | None = None
-    is_insert: bool = False  # according to the origin mark
+    change: str | None = None  # if it does not follow from the rows
 
 
 def document_versions(
@@ -184,31 +189,32 @@ def document_versions(
         if surveys and not surveys[-1].table_ids:
             raise access.refusal(name) if access.missing else _unknown_table([survey.span for survey in surveys], name)
         if limit is not None and surveys and (first := _start_of_newest(surveys, writes)):
-            changes = _visible(_changes(surveys[-1], key, OriginReader(), {}, first), access)
+            changes = _visible(_changes(surveys[-1], key, OriginReader(), {}, first), access, ended)
             newest = deque((one for one in changes if one.log_index >= first), limit + UNCERTAIN_VERSIONS)
             if len(newest) == newest.maxlen:
                 return list(newest)[UNCERTAIN_VERSIONS:]
-        return list(deque(_visible(_all_versions(surveys, key), access), limit))
+        return list(deque(_visible(_all_versions(surveys, key), access, ended), limit))
 
 
-def _visible(versions: Iterable[DocumentVersion], access: PastAccess) -> Iterator[DocumentVersion]:
+def _visible(versions: Iterable[DocumentVersion], access: PastAccess, catalog: Catalog) -> Iterator[DocumentVersion]:
     """The survey has checked each table under the requested name, but a version may be from before a rename.
 
     Of the versions from before the user could read the table, only the last is shown, as it stood at that entry.
     """
     stood: DocumentVersion | None = None
     for version in versions:
-        if not access.allows(*version.identity):
+        if version.change == CARRIED_OVER or not access.allows(*version.identity):
             continue
+        version = replace(version, latest_uuid=latest_successor(catalog, version.identity.uuid))
         if version.log_index < access.first_index(*version.identity):
             if stood is not None or version.row is None:
                 access.missing = HISTORY
-            stood = None if version.row is None else replace(version, change=EXISTED, query="", origin=UNMARKED)
+            stood = None if version.row is None else replace(version, change=EXISTED, by=None)
             continue
         if stood is not None:
             yield stood
         stood, has_origin = None, access.shows_origins(version.identity.uuid)
-        yield version if has_origin else replace(version, query="", origin=UNMARKED)
+        yield version if has_origin else replace(version, by=None)
     if stood is not None:
         yield stood
 
@@ -234,7 +240,7 @@ def _run_survey(survey: _Survey, name: TableName, key: bytes, places: int, acces
             if any(one.table_id in table_ids for one in ReviveTable.among(entry.catalog_effects)):
                 survey.revived_index = entry.log_index
         rows = row_changes(filter(SingleRowEffect.includes, entry.effects), table_ids)
-        note_writes(entry.log_index, any(written == key for _, written, _ in rows))
+        note_writes(entry.log_index, sum(written == key for _, written, _ in rows))
     survey.dropped.update((table_id, sys.maxsize) for table_id in table_ids if table_id in scan.catalog.tables)
     return scan.walk
 
@@ -274,7 +280,7 @@ def _all_versions(surveys: Iterable[_Survey], key: bytes) -> Iterator[DocumentVe
         if follows_gap and not is_partial:
             removed = [one for one in last.values() if one.row is not None and one.table_id not in existing]
             head[:0] = [_implied_removal(version, image) for version in removed]
-        rows = {table_id: version.row for table_id, version in (last if is_partial else existing).items()}
+        rows = {table_id: version.row for table_id, version in last.items() if is_partial}
         for at, version in enumerate(chain(head, _changes(survey, key, origins, rows))):
             has_gap = follows_gap and (version.log_index == image.log_index or (at == 0 and not span.is_contiguous))
             last[version.table_id] = version
@@ -283,20 +289,17 @@ def _all_versions(surveys: Iterable[_Survey], key: bytes) -> Iterator[DocumentVe
 
 def _existing(survey: _Survey, key: bytes) -> dict[int, DocumentVersion]:
     """Returns by table the versions in a span's base backup."""
-    image = survey.span.base
-    catalog = image_catalog(image)
-    visible = {one for one in survey.table_ids & catalog.tables.keys() if not _is_being_restored(catalog, one)}
+    image, rows = survey.span.base, _base_rows(survey, key)
     return {
-        table_id: DocumentVersion(
-            image.log_index, image.time_ms, EXISTED, table_id, _Identity.of(catalog, table_id), row
-        )
-        for table_id, row in _base_rows(survey.span, visible, key).items()
+        table_id: DocumentVersion(image.log_index, image.time_ms, EXISTED, table_id, table, rows[table_id])
+        for table_id, table in _shown_tables(image_catalog(image), rows).items()
     }
 
 
-def _base_rows(span: HistorySpan, table_ids: Collection[int], key: bytes) -> dict[int, bytes | None]:
-    tables = [table for table in span.base.tables if table.table_id in table_ids]
-    return {table.table_id: row for table in tables for row in span.rows.find(table, (key,)).values()}
+def _base_rows(survey: _Survey, key: bytes) -> dict[int, bytes | None]:
+    start = survey.span.base.log_index
+    rows = VersionReader(replace(survey.span, last_index=start), survey.table_ids, start + 1, [key])
+    return {row.family: row.before for row in rows if row.before is not None}
 
 
 def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion:
@@ -308,70 +311,60 @@ def _implied_removal(last: DocumentVersion, image: BaseState) -> DocumentVersion
 def _changes(
     survey: _Survey, key: bytes, origins: OriginReader, before: Mapping[int, bytes | None], first_index: int = 0
 ) -> Iterator[DocumentVersion]:
-    """Yields the versions that a span's entries made. `before` is the document at its start, by table.
+    """Yields the versions that a span's entries made. `before` has the document by table, if the base state lacks it.
 
     Writes before `first_index` may be missed. Restored rows exist from the entry that gives their table its name.
     """
-    span, table_ids, now = survey.span, survey.table_ids, dict(before)
+    span, table_ids, rows = survey.span, survey.table_ids, {**before, **_base_rows(survey, key)}
     has_key = rows_of(table_ids, (key,)).needs
     only = RowFilter(lambda run: run.last_index >= first_index and has_key(run), with_origins=True)
     scan = QueryScan(span.base, span.entries(only), origins)
-    catalog = scan.catalog
-    unknown = set(catalog.tables) if not span.base.knows_tables else set()  # the document may have existed there
-    unfinished = _base_rows(span, {one for one in table_ids if _is_being_restored(catalog, one)}, key)
-    kept = _base_rows(span, table_ids & catalog.kept.keys(), key)  # the rows that a revival brings back
+    shown = _shown_tables(scan.catalog, table_ids)
+    unknown = set() if span.base.knows_tables else shown.keys() - rows.keys()  # the document may have existed there
     for entry in scan:
+        writes: list[_Write] = []
         if entry.catalog_effects:
-            kept.update((one.table_id, now.get(one.table_id)) for one in KeepTable.among(entry.catalog_effects))
-            revived = table_ids.intersection(one.table_id for one in ReviveTable.among(entry.catalog_effects))
-            unfinished.update((table_id, kept.pop(table_id, None)) for table_id in revived)
-        for table_id, write in _writes_in(entry, catalog, table_ids, key, unfinished).items():
-            row, was = write.row, now.get(table_id)
-            is_first = table_id in unknown and table_id not in now and not write.is_drop
-            if row == was and not is_first:
-                continue
-            is_new = was is None and (not is_first or write.is_insert)
-            change = (DROPPED if write.is_drop else DELETED) if row is None else CREATED if is_new else CHANGED
-            version = DocumentVersion(entry.log_index, entry.time_ms, change, table_id, write.table, row)
-            if write.by is not None and write.by.origin != UNMARKED:
-                version = replace(version, query=str(write.by.query), origin=write.by.origin)
-            now[table_id] = row
-            yield version
+            earlier, shown = shown, _shown_tables(scan.catalog, table_ids)
+            writes += _table_changes(earlier, shown, rows, entry.queries[-1])
+        for part in entry.queries:
+            for table_id, (row, is_insert) in _written_rows(part, table_ids, key).items():
+                change = None if table_id not in unknown or (row and is_insert) else CHANGED if row else DELETED
+                if table_id in shown:
+                    writes.append(_Write(table_id, shown[table_id], rows.get(table_id), row, part, change))
+                rows[table_id] = row
+                unknown.discard(table_id)
+        for table_id, table, was, row, by, change in writes:
+            if change is None and row != was:
+                change = DELETED if row is None else CREATED if was is None else CHANGED
+            if change is not None:
+                by = by and by._replace(effects=[])
+                yield DocumentVersion(entry.log_index, entry.time_ms, change, table_id, table, row, by=by)
 
 
-def _writes_in(
-    entry: ScannedEntry, catalog: Catalog, table_ids: Collection[int], key: bytes, unfinished: dict[int, bytes | None]
-) -> dict[int, _Write]:
-    """Returns an entry's final result by table. Updates `unfinished`, the rows of tables that are being restored."""
-    writes = {
-        table.table_id: _Write(None, _Identity(table.database, table.uuid, name), is_drop=True)
-        for table, name, _ in entry.dropped
-        if table.table_id in table_ids
-    }
-    for table_id in [one for one in unfinished if not _is_being_restored(catalog, one)]:
-        restored = unfinished.pop(table_id)
-        if table_id in catalog.tables:
-            writes[table_id] = _Write(restored, _Identity.of(catalog, table_id))
-    for part in entry.queries:
-        for position, effect in enumerate(part.effects):
-            if (
-                (write := RowEffect.of(effect)) is None
-                or (table_id := write.table_id) not in table_ids
-                or table_id not in catalog.tables
-            ):
-                continue
-            for row in _rows_under(key, effect):
-                if _is_being_restored(catalog, table_id):
-                    unfinished[table_id] = row
-                else:
-                    is_insert = position < part.new or (table_id in writes and writes[table_id].is_insert)
-                    writes[table_id] = _Write(row, _Identity.of(catalog, table_id), by=part, is_insert=is_insert)
-    return writes
+def _table_changes(
+    earlier: Mapping[int, _Identity], later: Mapping[int, _Identity], rows: Mapping[int, bytes | None], by: QueryEffects
+) -> Iterator[_Write]:
+    """Yields what happened to the document as tables went and came. A restore in place does both under one name."""
+    added = {table.name: table_id for table_id, table in later.items() if table_id not in earlier}
+    for table_id, table in earlier.items():
+        if table_id not in later:
+            was, successor = rows.get(table_id), added.pop(table.name, None)
+            if was is not None:
+                yield _Write(table_id, table, was, None, change=DROPPED if successor is None else CARRIED_OVER)
+            if successor is not None:
+                row = rows.get(successor)
+                yield _Write(successor, later[successor], was, row, by, CARRIED_OVER if row == was else None)
+    yield from (_Write(table_id, later[table_id], None, rows.get(table_id)) for table_id in added.values())
 
 
-def _rows_under(key: bytes, effect: Effect) -> Iterator[bytes | None]:
-    """Yields the rows that an effect writes under `key`, or None for a delete."""
-    return (row for _, written, row in row_changes([effect]) if written == key)
+def _written_rows(part: QueryEffects, table_ids: Collection[int], key: bytes) -> dict[int, tuple[bytes | None, bool]]:
+    """Returns by table the row that a query left in one entry, and whether its origin mark says that it inserted it."""
+    found: dict[int, tuple[bytes | None, bool]] = {}
+    for position, effect in enumerate(part.effects):
+        for table_id, written, row in row_changes([effect], table_ids):
+            if written == key:
+                found[table_id] = row, found[table_id][1] if table_id in found else position < part.new
+    return found
 
 
 def _ids_named(catalog: Catalog, name: TableName, access: PastAccess) -> list[int]:
@@ -380,7 +373,11 @@ def _ids_named(catalog: Catalog, name: TableName, access: PastAccess) -> list[in
     return [] if table is None or not access.allows(table.database, table.uuid, name) else [table.table_id]
 
 
-def _is_being_restored(catalog: Catalog, table_id: int) -> bool:
-    """Whether a table exists and is still being restored."""
-    table = catalog.tables.get(table_id)
-    return table is not None and is_scratch(catalog.databases_by_uuid[table.database])
+def _shown_tables(catalog: Catalog, table_ids: Iterable[int]) -> dict[int, _Identity]:
+    """Returns those of the tables that exist, and are not still being restored."""
+    tables = filter(None, map(catalog.tables.get, sorted(table_ids)))
+    return {
+        table.table_id: _Identity(table.database, table.uuid, table_name(catalog, table))
+        for table in tables
+        if not is_scratch(catalog.databases_by_uuid[table.database])
+    }

@@ -41,7 +41,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import BadSetting, ReqlError, ReqlOpFailedError, RewindError
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree
 from rewinddb.proxy.user_slots import UserSlots
-from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.env import Env, PastData
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import spare_bytes
@@ -140,11 +140,12 @@ class TimeTravelCache:
         self._waiting: dict[str, dict[str, dict[_Use, None]]] = {}  # by user and key, in the order of their turns
         self._slots = UserSlots(MAX_OPEN_POINTS, RESERVED_FOR_ADMIN)
 
-    def data(self, run: Any, at: Any) -> ViewData:
+    def data(self, run: Any, at: Any) -> PastData:
         """Returns the data at the target `at`. Raises ReqlOpFailedError if unavailable, or ReqlResourceLimitError."""
         run.data.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
         try:
-            key, target = self._resolve(target_text(at, self._now_ms(), "at"), run.data.applied_index)
+            parsed = parse_recovery_target(text := target_text(at, self._now_ms(), "at"), self._now_ms())
+            key, target = self._resolve(text, run.data.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
         point = self._acquire(run, key, target)
@@ -155,7 +156,8 @@ class TimeTravelCache:
             raise
         if point.rows is None:
             point.rows = self._rows(point, result)
-        return ViewData(point.rows)
+        time_ms = self._now_ms() if parsed.newest else parsed.time_ms or result.time_ms
+        return PastData(ViewData(point.rows), time_ms / 1000)
 
     def tick(self) -> None:
         """Closes the points that have been idle for IDLE_S, or for BUSY_S if the server needs their disk space."""
@@ -374,7 +376,7 @@ def create_time_travel(context: ServerContext, *, history: HistoryReader) -> Tim
     )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row:
-        return {"id": key, "log_index": cache.data(env, key).applied_index}
+        return {"id": key, "log_index": cache.data(env, key).data.applied_index}
 
     context.system_tables.add(SystemTable("recovery_targets", lambda env, identifier_format: (), row=row, is_open=True))
     return cache

@@ -105,7 +105,7 @@ def tables_at(env: Env, position: StreamPosition, tables: TableSet, until: int) 
         _revert(env, tables, log_index + 1, until)
     if tables.digest != position.tables_digest:  # the provenance keeps only so many dropped tables
         with suppress(ReqlOpFailedError):
-            tables = TableSet(tables.database, env.world.past_data(env, f"index:{log_index}").catalog)
+            tables = TableSet(tables.database, env.world.past_data(env, f"index:{log_index}").data.catalog)
     if tables.digest != position.tables_digest:
         raise refusal(f"the tables that database `{tables.database.name}` had at the position are no longer known")
     return tables

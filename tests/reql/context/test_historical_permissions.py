@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
+from rewinddb.reql.context.env import PastData
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
@@ -41,9 +42,9 @@ class UserWorld(SmallWorld):
         self.run(USERS.insert({"id": "ann", "password": False}))
         self.snapshot: ViewData | None = None
 
-    def past_data(self, env: Any, at: Any) -> ViewData:
+    def past_data(self, env: Any, at: Any) -> PastData:
         assert self.snapshot is not None
-        return self.snapshot
+        return PastData(self.snapshot, 0)
 
     def ann_reads(self, query: Any = T, **optargs: Any) -> bool:
         self.user = "ann"

@@ -17,6 +17,7 @@ from hypothesis import strategies as st
 from rethinkdb import r
 from twisted.internet.task import Clock
 
+from rewinddb.reql.context.env import PastData
 from rewinddb.consensus.messages import Entry
 from rewinddb.model.effect import DELETE_ROW, Kind, encode
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
@@ -70,7 +71,7 @@ class FeedWorld(SmallWorld):
     def past_data(self, env, at):
         if not self.has_history:
             raise ReqlOpFailedError("The history begins later.")
-        return self.history.states[int(at.removeprefix("index:"))]
+        return PastData(self.history.states[int(at.removeprefix("index:"))], 0)
 
     def trim_log(self):
         self.history.first = self.machine.applied_index + 1

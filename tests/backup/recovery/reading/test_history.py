@@ -37,7 +37,7 @@ from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import ConfState, Entry, Snapshot
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind, encode
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.origin import UNMARKED, WritingQuery
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.selection import TableName
 from tests.backup.history_requests import as_json, diff_targets, log_info, read_tables
@@ -153,7 +153,7 @@ def test_lifecycle_of_one_document(tmp_path: Path) -> None:
         "address": "10.0.0.7",
         "text": "r.table(...).update(...)",
     }
-    assert [version.query for version in reported] == ["", "4.1", "4.1", "", ""]
+    assert [version.as_row().query for version in reported] == [None, "4.1", "4.1", None, None]
     assert document_versions(spans(vault), TableName("shop", "orders"), primary_key_bytes(70)) == []
     with pytest.raises(NotFoundAtTarget, match=r"no table shop\.notes"):
         document_versions(spans(vault), TableName("shop", "notes"), primary_key_bytes(7))
@@ -179,7 +179,7 @@ def restore_ends(history: History, scratch: str, name: str, *gone: Effect) -> in
 
 @pytest.mark.parametrize("is_image_between", [False, True])
 def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_between: bool) -> None:
-    """The replaced table is dropped, but the document's last version shows that it still exists."""
+    """The restore is one change, from the row in the replaced table."""
     vault = OfflineVault(f"file://{tmp_path}/vault")
     history = small_history(tmp_path, vault)
     key = primary_key_bytes(7)
@@ -195,8 +195,7 @@ def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_bet
     reported = document_versions(spans(vault), TableName("shop", "orders"), key)
     assert [(version.log_index, version.change, str(version.table)) for version in reported] == [
         (begin, EXISTED, "shop.orders"),
-        (named, DROPPED, "shop.orders"),
-        (named, CREATED, "shop.orders"),
+        (named, CHANGED, "shop.orders"),
     ]
     assert reported[-1].row == b'{"id":7,"v":0}'
     history.close()
@@ -600,7 +599,7 @@ def test_unknown_table_may_predate_history(small: ScriptedHistory) -> None:
     assert story([], 1) == []
 
 
-def test_version_is_final_result_of_entry_under_name_at_that_time(small: ScriptedHistory) -> None:
+def test_version_is_final_result_of_query_under_name_at_that_time(small: ScriptedHistory) -> None:
     small.image(1)
     small.write(put_packed(1, 0, 1, 2))
     small.write(put_row(1, 1, 1), put_row(1, 1, 0))
@@ -613,11 +612,28 @@ def test_version_is_final_result_of_entry_under_name_at_that_time(small: Scripte
     small.ship()
     for name in ("orders", "old"):
         reported = document_versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
-        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.query) for one in reported] == [
-            (2, 2000, CREATED, "orders", row_of(1), ""),
-            (5, 5000, CHANGED, "old", row_of(1, 2), ""),
-            (9, 9000, DROPPED, "old", None, ""),
+        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.origin) for one in reported] == [
+            (2, 2000, CREATED, "orders", row_of(1), UNMARKED),
+            (5, 5000, CHANGED, "old", row_of(1, 2), UNMARKED),
+            (9, 9000, DROPPED, "old", None, UNMARKED),
         ]
+
+
+def test_each_query_of_an_entry_makes_a_version(small: ScriptedHistory) -> None:
+    small.image(1)
+    rows = [put_row(1, 1, 1), put_row(1, 1, 2), delete_row(1, 1), put_row(1, 1, 2)]
+    users = ["anna", "bob", "anna", "carl"]
+    marks = [small.marks.mark(WritingQuery(user, "", "text"), 0) for user in users]
+    small.write(*((*row, mark) for row, mark in zip(rows, marks, strict=True)))
+    small.ship()
+    for limit in (None, 1, 3):
+        found = document_versions(spans(small.vault), TableName("shop", "orders"), primary_key_bytes(1), limit=limit)
+        assert [(one.as_row().query, one.origin.user, one.change) for one in found] == [
+            ("2", "anna", CREATED),
+            ("2.1", "bob", CHANGED),
+            ("2.2", "anna", DELETED),
+            ("2.3", "carl", CREATED),
+        ][-(limit or 4) :]
 
 
 def test_lookup_ignores_same_keys_in_other_tables(small: ScriptedHistory) -> None:

@@ -133,7 +133,7 @@ class Bench:
         """Starts a query, which ends when its data is dropped. Raises TimeoutError if it has to wait."""
         query = Query(user)
         try:
-            data = self.cache.data(query, at)
+            data = self.cache.data(query, at).data
         except Exception:
             query.end()
             raise
