@@ -71,6 +71,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import paced
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.model.selection import parse_name
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.data import RowReader
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments
@@ -447,7 +448,11 @@ def preview_table(
     `visible` is the number of restored rows, if erasures hide live ones. Those are deleted, but are not in `since`.
     """
     inserted, changed, deleted = (0, 0, 0) if since is None else (since.inserted, since.changed, since.deleted)
-    current, replaced = data.catalog.tables_by_uuid.get(target.source.uuid), find_table(data.catalog, target.name)
+    name = str(target.source.name) if since is None else since.after  # of the table or its replacement
+    current, replaced = (
+        find_table(data.catalog, parse_name(name)) if name else None,
+        find_table(data.catalog, target.name),
+    )
     rows = deleted if current is None else data.count(current.table_id) - inserted + deleted
     if visible is not None:
         inserted, rows = inserted + rows - visible, visible

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from rewinddb.reql.context.env import PastData
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from rewinddb.model.users import SYSTEM_DB_UUID, current_grants
+from rewinddb.reql.context.env import PastData
 from rewinddb.reql.context.historical_permissions import (
     DROPPED_GRANTS,
     MAX_EVICTABLE_RECORDS,

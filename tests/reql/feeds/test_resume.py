@@ -17,12 +17,12 @@ from hypothesis import strategies as st
 from rethinkdb import r
 from twisted.internet.task import Clock
 
-from rewinddb.reql.context.env import PastData
 from rewinddb.consensus.messages import Entry
 from rewinddb.model.effect import DELETE_ROW, Kind, encode
 from rewinddb.model.erasure import ERASURE_LIST, Erasure, KeyDigests
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError, Unfinished
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.reql.context.env import PastData
 from rewinddb.reql.feeds import old_rows, resumable, resume
 from rewinddb.reql.feeds.hub import FeedHub
 from tests.example_counts import examples

@@ -36,12 +36,7 @@ class RestoreRules(Machine):
         state, request = self.choose_past_of(table)
         self.log(f"restore {table} in place to {request['to']}: {state.rows}")
         request |= {"replace": True}
-        pairs = row_pairs(table.rows, state.rows)
-        if table.was_restored:  # the preview may count the tables as unrelated: all rows go, and all come
-            pairs_if_unrelated = [*row_pairs(table.rows, {}), *row_pairs({}, state.rows)]
-            self.check_preview(request, pairs, pairs_if_unrelated)
-        else:
-            self.check_preview(request, pairs)
+        self.check_preview(request, row_pairs(table.rows, state.rows))
         if "unchanged" in self.server.job("restores", request):
             require_equal(table.rows, state.rows, "restore", "the rows of a table that was left in place")
             self.commit()

@@ -51,10 +51,10 @@ def test_now_is_the_time_of_the_target(source):
     then_s, now = source.now_ms / 1000, T.limit(1).map(lambda row: r.now().to_epoch_time())[0]
     source.ask(T.get(1).delete())
     written = f"index:{source.log.applied_index}"
-    source.clock.advance(100)
+    source.turn(step_s=100)
     assert source.ask(now, at=r.epoch_time(then_s + 40)) == pytest.approx(then_s + 40, abs=0.001)
     assert source.ask(now, at=written) == pytest.approx(then_s, abs=1)
-    assert source.ask(now, at="latest") == pytest.approx(then_s + 100, abs=1)
+    assert then_s + 100 <= source.ask(now, at="latest") <= source.now_ms / 1000
 
 
 @pytest.mark.slow
