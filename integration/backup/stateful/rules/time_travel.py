@@ -67,7 +67,7 @@ class TimeTravelRules(Machine):
         if first is second:
             targets[1] = targets[0]
         self.log(f"diff from {targets[0]} to {targets[1]}")
-        found = self.server.run(SYSTEM.table("differences").get([*targets, [], {"rows": True}]))["tables"]
+        found = self.server.run(SYSTEM.table("differences").get([*targets, {"rows": True}]))["tables"]
         found = [one for one in found if one["after"] != PADDING_NAME]
         tables = {name: rows for name, rows in first.rows.items() if name not in [one["before"] for one in found]}
         for one in found:
