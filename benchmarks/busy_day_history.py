@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import psutil
 from msgspec.structs import replace
@@ -47,7 +47,12 @@ NOTE_BYTES: Final = 140  # random, and twice as many in hex
 DEADLINE_S: Final = 3600
 
 
-def build(folder: Path, entries: int) -> None:
+def tags_of(number: int) -> dict[str, str]:
+    """Returns the tags of the `number`th write."""
+    return {"request": f"{number * 2654435761 % (1 << 48):012x}", "user": f"user{number % 50_000}@example.com"}
+
+
+def build(folder: Path, entries: int, *, has_tags: bool = False) -> None:
     """Leaves `data`, `vault` and `settings.yaml` in a new directory."""
     folder.mkdir(parents=True)
     (folder / "settings.yaml").write_text("storage: {scrub_bytes_per_second: 0}\n")
@@ -65,7 +70,7 @@ def build(folder: Path, entries: int) -> None:
             SYSTEM.table("vaults").delete().run(conn)
             start_ms = int(r.now().to_epoch_time().run(conn) * 1000) + 60_000
         server.stop()
-    _append_traffic(folder / "data", OfflineVault(url), entries, start_ms)
+    _append_traffic(folder / "data", OfflineVault(url), entries, start_ms, has_tags=has_tags)
     with ServerProcess(folder / "data", "--config", str(folder / "settings.yaml"), deadline_s=DEADLINE_S) as server:
         wait_until_idle(server)
         server.stop()
@@ -82,11 +87,11 @@ def wait_until_idle(server: ServerProcess) -> None:
         assert server.is_running, server.output
 
 
-def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int) -> None:
+def _append_traffic(data: Path, vault: OfflineVault, entries: int, start_ms: int, *, has_tags: bool) -> None:
     with closing(RocksEngine(data / "rows")) as engine, closing(LogStore(data / "log", engine.applied_index)) as log:
         tables = {table.name: table_id for table_id, table in Machine(engine).catalog.tables.items()}
         log_index, time_ms, archived = log.last_index(), start_ms, list_segments(vault)[-1].last_index
-        term, traffic = log.term(log_index), _traffic(tables, entries, start_ms)
+        term, traffic = log.term(log_index), _traffic(tables, entries, start_ms, has_tags=has_tags)
         unarchived = log.entries(archived + 1, log_index + 1, 1 << 30) if archived < log_index else []
         (data / CHECKPOINTS_DIR).mkdir(exist_ok=True)
         while True:
@@ -122,11 +127,13 @@ def _archive(vault: OfflineVault, entries: list[Entry]) -> None:
         vault.put(name, content)
 
 
-def _traffic(tables: dict[str, int], entries: int, start_ms: int) -> Iterator[tuple[int, list[Effect]]]:
+def _traffic(
+    tables: dict[str, int], entries: int, start_ms: int, *, has_tags: bool
+) -> Iterator[tuple[int, list[Effect]]]:
     """Yields the time and the effects of each entry. A faulty job writes ten times, and three accidents are at noon."""
     rng, keys, orders = random.Random(1), list(map(primary_key_bytes, range(ROWS))), tables["orders"]
 
-    def mark(user: str, host: int, text: str) -> object:
+    def mark(user: str, host: int, text: str) -> Any:
         return OriginMarks().mark(WritingQuery(user, f"10.0.{host // 256}.{host % 256}", text), 0)
 
     def put(table_id: int, key: int, total: int = 10, tax: int = 2) -> Effect:
@@ -152,4 +159,5 @@ def _traffic(tables: dict[str, int], entries: int, start_ms: int) -> Iterator[tu
     for number in range(entries):
         time_ms += rng.expovariate(RATE / 1000)
         table_id, origin = origins[int(rng.random() * len(origins))]
+        origin = (*origin, 0, 0, 0, 0, tags_of(number)) if has_tags else origin
         yield int(time_ms), accidents.get(number) or [(*put(table_id, int(rng.random() * ROWS)), origin)]

@@ -14,6 +14,7 @@ from rewinddb.cli.wrapping import INDENT, fill, wrap
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import shorten_compared, truncate
+from rewinddb.model.tags import format_tags, label_of
 
 MAX_ROW_CHARACTERS: Final = 200
 MAX_VALUE_CHARACTERS: Final = 60
@@ -70,10 +71,16 @@ def _format_versions(versions: Sequence[tuple[Row, Row | None]], table: str, wid
         elif version["log_index"] < last_indexes[version["time"]]:
             parts.append(f"as of index:{version['log_index']}")
         parts += ["the log before this is missing"] if version["gap"] else []
-        parts = [escape_line(part) for part in (*(f"{one}," for one in parts[:-1]), parts[-1])]
+        parts = [*(f"{one}," for one in parts[:-1]), parts[-1], *_format_label_and_tags(version)]
+        parts = list(map(escape_line, parts))
         lines = [piece for line in fill(parts, room) for piece in wrap(line, room)] if width else [" ".join(parts)]
         yield (start.removesuffix("-") + ("" if is_narrow else lines.pop(0))).rstrip()
         yield from (" " * margin + line.strip() for line in lines)
+
+
+def _format_label_and_tags(version: Row) -> list[str]:
+    """Returns words such as `[checkout]` and `[request=9f31]`."""
+    return [f"[{word}]" for word in (label_of(version.get("text", "")), *format_tags(version.get("tags", {}))) if word]
 
 
 def _describe(version: Row, previous: Row | None, room: int) -> list[str]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from rewinddb.model.features import NEW_FEATURES
+
 PREVIOUS_RELEASE: Final = "0.10.0"
 
 LINK_VERSIONS: Final = (2, 3)
@@ -24,8 +26,9 @@ MEMBER_FEATURES: Final = (
     "checkpoint snapshots", "joint changes", "images by followers", "packed rows", "cut-overs", "confirmed releases",
     "log stretches", "kept tables", "atomic queries", "unique indexes", "row expiry", "erasure",
     "the history permission", "schemas", "demote and promote", "undo by shape, period or field", "undo by value",
+    *NEW_FEATURES,
 )  # fmt: skip
-"""What a member's document lists, because 0.10.0 uses each of these only once all members do."""
+"""What a member's document lists, because a release uses each of these only once all members do."""
 
 TOO_FAR_APART: Final = (
     "The versions of these servers are more than one release apart, and a rolling upgrade works only from the previous "

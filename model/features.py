@@ -1,4 +1,4 @@
-"""The features that RethinkDB cannot honor, as errors name them. `app/feature_gate` decides when they may be used."""
+"""The features that RethinkDB or the previous release lacks, as errors name them. See `app/feature_gate`."""
 
 from __future__ import annotations
 
@@ -11,3 +11,7 @@ ERASURE: Final = "erasure"
 HISTORY_PERMISSION: Final = "the history permission"
 SCHEMAS: Final = "schemas"
 SWITCHOVER: Final = "demote and promote"
+TAGS: Final = "tags"
+
+NEW_FEATURES: Final = (TAGS,)
+"""Those that the previous release lacks. They change no rows, so they do not endanger the rollback of a cutover."""

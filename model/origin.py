@@ -3,14 +3,15 @@
 A row effect may have one extra item beyond those in `model/effect`: its origin mark. A mark
 also applies to the following effects, up to the next mark. Effects before the first mark have an unknown origin.
 
-    0                                          an unknown query
-    [client, text, new, entry, place, atomic]  a client's query; trailing zeros are omitted
+    0                                                an unknown query
+    [client, text, new, entry, place, atomic, tags]  a client's query; trailing zeros are omitted
         client      a number, or [number, user, address] to define that number
         text        a number, or [number, text] to define that number
         new         how many of the query's rows in this entry did not exist before
         entry       the log index of the query's first write, if that was in an earlier entry
         place       the position of that first write within its entry
         atomic      1 if these effects are all rows of an atomic query
+        tags        a map of the run option `tags`
 
 A number refers to its latest definition. A negative one is defined in the entry that uses it, so a history can begin at
 any entry. Earlier releases wrote positive numbers, and defined them once in each window of the log (4096 entries or 8
@@ -18,8 +19,8 @@ MB). A reader of their logs has to start one window early, or gets an `UnknownOr
 
 Catalog effects carry no mark. They are preceded by the deletion of a system document that never existed:
 
-    [DELETE_SYSTEM, "origins", key]    key: [user, address, text, entry, place, what] as JSON
-        what        optional: [change, what, name] of an object outside the catalog, such as a branch
+    [DELETE_SYSTEM, "origins", key]    key: [user, address, text, entry, place, what, tags] as JSON
+        what        optional: [change, what, name] of an object outside the catalog, such as a branch, or []
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from typing import Any, Final, NamedTuple
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, Kind
 from rewinddb.model.effect_types import DeleteSystem, RawEffect
 from rewinddb.model.errors import BadSetting
+from rewinddb.model.tags import Tags
 from rewinddb.model.uncommitted import UncommittedEntries
 
 WINDOW_ENTRIES: Final = 4096
@@ -46,6 +48,7 @@ KEY_DIGEST_BYTES: Final = 6
 _DELETE_SYSTEM: Final = int(Kind.DELETE_SYSTEM)
 _UNMARKED_ITEMS: Final = {PUT_ROW: 4, DELETE_ROW: 3}
 _MARK_ITEMS: Final = 5
+TAGS_ITEM: Final = 6  # in both kinds of marks
 _QUERY_ID: Final = re.compile(
     r"(\d{1,18})(?:\.(\d{1,9}))?(?:\.\.(\d{1,18})(:all)?)?"
     r"(?::t(\d{1,18}(?:\+\d{1,18})*))?(?::k([0-9a-f]{12}))?(?::e(\d{1,18})-(\d{1,18}))?",
@@ -190,19 +193,21 @@ class QueryEffects(NamedTuple):
     new: int
     effects: list[Effect]
     is_atomic: bool = False
+    tags: Tags | None = None
 
 
 class WritingQuery:
     """A write query in progress. `client` is (user, address).
 
     `entry` and `position` locate its first write in the log, and are 0 until then. Queries that write only once need no
-    position, so those with the same client and text may share one object.
+    position, so those with the same client and text, and without tags, may share one object.
     """
 
-    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "text", "uncommitted")
+    __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "tags", "text", "uncommitted")
 
-    def __init__(self, user: str, address: str, text: str) -> None:
+    def __init__(self, user: str, address: str, text: str, tags: Tags | None = None) -> None:
         self.client = (user, address)
+        self.tags = tags
         self.text = text
         self.entry = 0
         self.position = 0
@@ -245,10 +250,12 @@ class OriginMarks:
         text: Any = texts.get(query.text)
         if client is None:
             client = (clients.setdefault(query.client, -1 - len(clients)), *query.client)
-        elif text is not None and not query.is_atomic:
+        elif text is not None and not query.is_atomic and not query.tags:
             query.scope, query.marks = clients, ((client, text), (client, text, 1))
         if text is None:
             text = (texts.setdefault(query.text, -1 - len(texts)), query.text)
+        if query.tags:
+            return (client, text, new, query.entry, query.position, int(query.is_atomic), query.tags)
         if query.is_atomic:
             return (client, text, new, query.entry, query.position, 1)
         if query.entry:
@@ -263,9 +270,18 @@ def defines_for_later_entries(mark: Sequence[Any]) -> bool:
     return (mark[0].__class__ is not int and mark[0][0] > 0) or (mark[1].__class__ is not int and mark[1][0] > 0)
 
 
+def without_tags(mark: Any) -> Any:
+    return mark if mark == UNKNOWN_MARK else mark[:TAGS_ITEM]
+
+
+def _tags_in(mark: Sequence[Any]) -> Tags | None:
+    return dict(mark[TAGS_ITEM]) if len(mark) > TAGS_ITEM else None
+
+
 def catalog_mark(query: WritingQuery, done: Sequence[str] = ()) -> Effect:
     """The marker that precedes a query's catalog effects, or by itself records `done` (change, what, name)."""
-    key: list[Any] = [*query.client, query.text, query.entry, query.position, *([list(done)] if done else ())]
+    key: list[Any] = [*query.client, query.text, query.entry, query.position]
+    key += [list(done), query.tags] if query.tags else [list(done)] if done else []
     return DeleteSystem(ORIGINS, json.dumps(key, separators=(",", ":")))
 
 
@@ -314,9 +330,9 @@ class OriginReader:
             if unmarked_items is not None and len(effect) > unmarked_items:
                 part = self._begin(log_index, position, effect[unmarked_items])
             elif is_catalog_mark(effect):
-                user, address, text, entry, first_position = json.loads(effect[2])[:_MARK_ITEMS]
+                user, address, text, entry, first_position = (mark := json.loads(effect[2]))[:_MARK_ITEMS]
                 name = QueryId(entry, first_position) if entry else QueryId(log_index, position)
-                part = QueryEffects(name, Origin(user, address, text), 0, [])
+                part = QueryEffects(name, Origin(user, address, text), 0, [], tags=_tags_in(mark))
                 found.append(part)
                 current = part.effects
                 continue
@@ -349,7 +365,7 @@ class OriginReader:
         origin = (
             UnknownOrigin(client, text, is_marked=True) if client is None or text is None else Origin(*client, text)
         )
-        return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]))
+        return QueryEffects(name, origin, new, [], is_atomic=bool(items[_MARK_ITEMS]), tags=_tags_in(mark))
 
 
 def first_entry_for_origins(log_index: int) -> int:

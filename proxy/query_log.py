@@ -22,6 +22,7 @@ from rewinddb.reql.planner.table_indexes import index_on_fields
 from rewinddb.reql.planner.text_advice import suggest_index
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_tags import label_and_tags
 from rewinddb.reql.syntax.query_text import query_text, redact
 
 log = logging.getLogger("rewinddb.queries")
@@ -77,8 +78,10 @@ class QueryLog:
         self._shows_data = shows_data
 
     def name(self, user: str, address: tuple[str, int], body: bytes) -> str:
-        """Describes a query together with its user and address."""
-        return f"{self.text(body)} (user {json.dumps(user)} from {address[0]}:{address[1]})"
+        """Describes a query together with its label, user, address and tags."""
+        label, tags = label_and_tags(body)
+        origin = f"user {json.dumps(user)} from {address[0]}:{address[1]}" + (f", tags {json.dumps(tags)}" * bool(tags))
+        return f"{label and f'{label}: '}{self.text(body)} ({origin})"
 
     def slow(
         self, user: str, address: tuple[str, int], body: bytes, seconds: float, response: Response | None = None

@@ -84,6 +84,7 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
         assert history.added
         with cluster.leader().connect() as conn:
             history.check(conn)
+            wait_until(lambda: r.table("sequences").get("none").delete().run(conn, tags={"a": "b"}), "the use of tags")
             assert TARGETS.get("t").run(conn).items() >= target.items()
         row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
         for member in cluster.members:
@@ -100,6 +101,8 @@ def test_member_goes_back_before_the_last_one_is_upgraded(tmp_path, previous):
             assert member.process.stop() == 0
             cluster.make_leader(member.start(command=command))
             r.table("t").insert({}).run(conn := member.connect())
+            with pytest.raises(r.ReqlError, match=r"Cannot use tags while|Unrecognized global optional argument"):
+                r.table("t").insert({}).run(conn, tags={"request": "1"})
             assert r.table("t").count().run(conn) == count
 
 

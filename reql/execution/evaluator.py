@@ -15,6 +15,7 @@ import orjson
 from rewinddb.model import datum as d
 from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.features import TAGS
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
@@ -65,6 +66,7 @@ from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_at_path
 from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES, parse_query
+from rewinddb.reql.syntax.query_tags import TAGS_MARKER, TaggedParameters, pop_tags, split_tags, with_tags
 from rewinddb.reql.syntax.query_templates import QueryTemplates
 from rewinddb.reql.syntax.query_text import ShapeTexts
 from rewinddb.reql.syntax.registry import ROOT_TERMS, has_trait
@@ -74,7 +76,8 @@ from rewinddb.reql.tables.single_row_write import write_inline
 from rewinddb.reql.terms.feed_routes import route_by_later_filters
 
 # Query-level options that are not term optargs (rdb_protocol/optargs.cc), plus ours: `view` reads from a pinned view,
-# `at` reads at a past time, and `query_label` labels the query's writes in the log. For `atomic`, see `atomic`.
+# `at` reads at a past time, and `query_label` labels the query's writes in the log. For `atomic`, see `atomic`,
+# and for `tags`, `query_tags`.
 QUERY_OPTIONS: Final = frozenset(
     {
         "array_limit", "at", "binary_format", "changefeed_queue_size", "db", "durability",
@@ -318,7 +321,7 @@ class ReqlEvaluator:
     def try_inline(self, body: bytes, context: QueryContext) -> bytes | DeferredResponse | None:
         """Runs a point get, short read or single-row write without a fiber if possible; see `Evaluator`."""
         if len(body) <= MAX_CACHED_QUERY_BYTES:
-            parsed = self._cache.get(body) or self._promote(body) or self._find_compiled(body)
+            parsed = self._cache.get(body) or self._find_compiled(body)
         elif (
             len(body) < MAX_INLINE_QUERY_BYTES
             and body.startswith(SINGLE_ROW_WRITE_PREFIXES)
@@ -363,6 +366,12 @@ class ReqlEvaluator:
             stats = shape.kept_stats.get(query)
             if stats is None or stats.revision != world.data.catalog.revision:
                 stats = world.query_stats.keep_entry(shape.kept_stats, query, user, texts, parameters)
+            if parameters.__class__ is TaggedParameters:
+                try:
+                    world.data.require_feature(TAGS)
+                except ReqlError:
+                    return None  # `run` reports it
+                query = WritingQuery(*context.client, text, parameters.tags)
             start_s = world.seconds()
             result = write_inline(shape.write, world, query, parameters, shape.slot_count, stats)
             if isinstance(result, DeferredResponse):
@@ -389,6 +398,7 @@ class ReqlEvaluator:
     def _parse_and_compile(self, body: bytes, maybe_yield: Callable[[], object]) -> tuple[CompiledQuery, list[Any]]:
         """Parses a query and returns its compiled shape and literals."""
         query = parse_query(body, maybe_yield)
+        tags = pop_tags(query)
         key, parameters = lift(query, maybe_yield if len(body) >= MAX_INLINE_QUERY_BYTES else never_yield)
         if len(body) >= LARGE_QUERY_BYTES:
             maybe_yield()
@@ -396,18 +406,24 @@ class ReqlEvaluator:
         if shape is None:
             if key is None:
                 query, parameters = parse_query(body, maybe_yield), []  # lifting may have partly modified it
+                pop_tags(query)
             shape = self._compile(query[1], query[2] if len(query) > 2 else {}, maybe_yield)
             if key is not None:
                 self._cache_shape(key, shape)
-        parsed = shape, parameters
-        if key is not None and len(body) <= MAX_CACHED_QUERY_BYTES:
+        parsed = shape, with_tags(parameters, tags) if tags else parameters
+        if key is not None and not tags and len(body) <= MAX_CACHED_QUERY_BYTES:
             self._cache_query(body, parsed)
         return parsed
 
     def _find_compiled(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Like `_parse_and_compile`, but returns None unless the shape is already compiled."""
-        parsed = self._templates.parse(body)
-        if parsed is not None and len(body) <= MAX_CACHED_QUERY_BYTES:
+        if TAGS_MARKER in body and (split := split_tags(body)) is not None:
+            parsed = self._cache.get(split[0]) or self._find_compiled(split[0])
+            return parsed and (parsed[0], with_tags(parsed[1], split[1]))
+        if len(body) > MAX_CACHED_QUERY_BYTES:
+            return self._templates.parse(body)
+        parsed = self._old_cache.pop(body, None) or self._templates.parse(body)
+        if parsed is not None:
             self._cache_query(body, parsed)
         return parsed
 
@@ -493,6 +509,9 @@ class ReqlEvaluator:
         if shape.writes:
             env.query = query = ClientQuery(*context.client, shape.texts.of(parameters))
             query.connection = context.address
+            if parameters.__class__ is TaggedParameters:
+                self._world.data.require_feature(TAGS)
+                query.tags = parameters.tags
         if parts is not None:
             env.divide(parts)
         if shape.notes_time:

@@ -18,6 +18,7 @@ from zlib import crc32
 
 from rewinddb.model.catalog import DEFAULT_DB
 from rewinddb.model.errors import ReqlCompileError
+from rewinddb.model.tags import is_label
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Parameter
 from rewinddb.reql.syntax.registry import has_trait
@@ -41,7 +42,6 @@ END_CHARACTERS: Final = 80
 _NAMES: Final = {int(id): id.name.lower() for id in Term}
 _ON_DATABASE: Final = (Term.TABLE, Term.TABLE_CREATE, Term.TABLE_DROP)
 _CONFLICT_RULES: Final = ("error", "replace", "update")
-_LABEL: Final = re.compile(r"[\w /#-]{1,60}")
 # The runs are possessive, or a long word that does not match would be divided in every possible way.
 _FIELD: Final = re.compile(r"[_$]?[^\W\d_]{1,24}+(?:[ ._-]?[^\W\d_]{1,24}+){0,4}_?\d{0,4}")
 
@@ -84,7 +84,7 @@ class ShapeTexts:
         self, raw: Any, label: Any = None, is_atomic: bool = False, *, default_db: str = "", shows_indexes: bool = False
     ) -> None:
         """Raises ReqlCompileError for a label that is not allowed."""
-        if label is not None and not (label.__class__ is str and _LABEL.fullmatch(label)):
+        if label is not None and not is_label(label):
             raise ReqlCompileError(
                 "`query_label` must be a constant of 1 to 60 letters, digits, spaces and `_-/#`.", ()
             )

@@ -7,19 +7,21 @@ monitors fail on unknown ones. Backup jobs have their own tables.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Sequence
-from typing import Final, Protocol, TypedDict
+from typing import Final, NotRequired, Protocol, TypedDict
 from uuid import UUID, uuid5
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.model.pacing import paced
 from rewinddb.model.rethinkdb.pretty_query import term_text
+from rewinddb.model.tags import Tags
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.served_queries import is_served_id
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import SERVER_ADDRESS
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_tags import label_and_tags
 from rewinddb.server.monitoring.calling_query import FindCaller
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.fields import is_uuid
@@ -38,6 +40,8 @@ class QueryJobInfo(TypedDict):
     client_port: int
     query: str
     user: str
+    label: NotRequired[str]
+    tags: NotRequired[Tags]
 
 
 class QueryJobRow(TypedDict):
@@ -184,7 +188,7 @@ def _each_query_once(rows: Collection[Row]) -> Iterator[Row]:
 
 
 def _query_row(query: RunningQuery, servers: list[str]) -> QueryJobRow:
-    return {
+    row: QueryJobRow = {
         "duration_sec": query.duration_s,
         "id": ["query", query.query_id],
         "info": {
@@ -196,6 +200,12 @@ def _query_row(query: RunningQuery, servers: list[str]) -> QueryJobRow:
         "type": "query",
         "servers": servers,
     }
+    label, tags = label_and_tags(query.body)
+    if label:
+        row["info"]["label"] = label
+    if tags:
+        row["info"]["tags"] = tags
+    return row
 
 
 def query_text(body: bytes) -> str:

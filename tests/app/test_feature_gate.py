@@ -8,18 +8,31 @@ from rewinddb.migration.replication.ownership import FINISHED, OWNED, OWNERSHIP,
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.features import SCHEMAS
+from rewinddb.model.features import SCHEMAS, TAGS
+from rewinddb.server.cluster.members import Member
 
 
 @pytest.mark.parametrize("state", [OWNED, ROLLING_BACK])
 def test_cutover_closes_the_gate_until_it_is_finished(state):
     catalog = Catalog()
-    gate = FeatureGate(Features(), catalog)
+    gate = FeatureGate(Features(), catalog, "c", 1)
     gate.require(SCHEMAS)
     catalog.apply((Kind.PUT_SYSTEM, OWNERSHIP.name, "state", {"state": state, "attempt": "a"}))
     with pytest.raises(ReqlOpFailedError, match="allow_during_cutover"):
         gate.require(SCHEMAS)
-    FeatureGate(Features(allow_during_cutover=True), catalog).require(SCHEMAS)
+    FeatureGate(Features(allow_during_cutover=True), catalog, "c", 1).require(SCHEMAS)
 
     catalog.apply((Kind.PUT_SYSTEM, OWNERSHIP.name, "state", {"state": FINISHED, "attempt": "a"}))
     gate.require(SCHEMAS)
+
+
+def test_tags_wait_until_all_other_members_have_them():
+    catalog = Catalog()
+    gate = FeatureGate(Features(), catalog, "c", 1)
+    catalog.apply(Member(1, "c", "s1", "own", "a:1").effect())
+    gate.require(TAGS)
+    catalog.apply(Member(2, "c", "s2", "older", "b:1").effect())
+    with pytest.raises(ReqlOpFailedError, match="older version: older"):
+        gate.require(TAGS)
+    catalog.apply(Member(2, "c", "s2", "older", "b:1", features=(TAGS,)).effect())
+    gate.require(TAGS)

@@ -5,7 +5,14 @@ import pytest
 from rewinddb.cli.version_listing import format_changed_fields, format_history
 from rewinddb.cli.wrapping import fits_width
 
-VERSION = {"time": "2026-03-01T12:00:00.000Z", "change": "changed", "table": "d.t", "user": "ann", "query": "7"}
+VERSION = {
+    "time": "2026-03-01T12:00:00.000Z",
+    "change": "changed",
+    "table": "d.t",
+    "user": "ann",
+    "query": "7",
+    "text": "",
+}
 
 
 def listing(*versions, width=None):
@@ -51,3 +58,9 @@ def test_version_that_shares_its_millisecond_with_a_later_one_shows_its_log_inde
 def test_only_the_last_version_of_a_log_entry_is_offered_as_a_target():
     _, first, second, *_ = listing({"row": {"n": 1}}, {"row": {"n": 2}, "log_index": 7}, {"row": {"n": 3}})
     assert first.endswith("overwritten in the same log entry") and second.endswith("n: 1 -> 2, as of index:7")
+
+
+def test_label_and_tags_follow_the_change():
+    tags = {"user": "Ann \x1b[2J", "request": "9f31"}
+    _, line, _ = listing({"row": None, "change": "deleted", "text": 'edit task: r.table("t")', "tags": tags})
+    assert line.endswith('deleted [edit task] [request=9f31] [user="Ann \\u001b[2J"]')

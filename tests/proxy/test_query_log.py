@@ -83,3 +83,12 @@ def test_malformed_or_large_query_is_logged_by_size() -> None:
 
 def test_user_and_address_are_logged() -> None:
     assert QueryLog().name("ann\n", ("::1", 9), body_of(r.now())) == 'r.now() (user "ann\\n" from ::1:9)'
+
+
+def test_label_and_tags_are_logged_on_one_line() -> None:
+    body = body_of(r.table("t").insert("x" * MAX_LOGGED_QUERY_BYTES), query_label="report", tags={"user": "a\nb"})
+    assert QueryLog().name("app", ("10.0.0.1", 5), body) == (
+        f'report: a query of {len(body)} bytes (user "app" from 10.0.0.1:5, tags {{"user": "a\\nb"}})'
+    )
+    invalid = body_of(r.now(), query_label="a\nb")
+    assert QueryLog().name("app", ("10.0.0.1", 5), invalid) == 'r.now() (user "app" from 10.0.0.1:5)'

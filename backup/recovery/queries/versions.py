@@ -16,7 +16,7 @@ from heapq import heappush, heappushpop
 from itertools import chain
 from typing import Any, Final, NamedTuple
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
@@ -45,6 +45,7 @@ from rewinddb.model.origin import (
 )
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
+from rewinddb.model.tags import Tags
 from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.historical_permissions import latest_successor
 
@@ -112,6 +113,7 @@ class DocumentVersion:
             self.gap,
             None if self.by is None or self.origin == UNMARKED else str(self.by.query),
             *displayed(self.origin),
+            (self.by and self.by.tags) or UNSET,
         )
 
 
@@ -129,6 +131,7 @@ class VersionRow(Struct, frozen=True):
     user: str
     address: str
     text: str
+    tags: Tags | UnsetType = UNSET
 
 
 @dataclass(slots=True)

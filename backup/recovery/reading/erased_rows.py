@@ -1,6 +1,7 @@
 """Hides erased rows in the two inputs of all recovery: log entries, and the rows of a base state.
 
-A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs and undo records count effects.
+A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs and undo records count effects. The
+tags of a query are hidden once all of its writes in the entry are.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRow
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.kept_tables import reaching_kept_tables
+from rewinddb.model.origin import without_tags
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
@@ -83,9 +85,23 @@ def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterato
         try:
             batch = decode_stored(payload)
             effects = [_hide_in_effect(erased, log_index, effect) for effect in batch.effects]
+            if effects != batch.effects:
+                entry = entry._replace(payload=encode(_hide_tags(effects), batch.time_ms))
         except Corrupt as error:
             raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
-        yield entry if effects == batch.effects else entry._replace(payload=encode(effects, batch.time_ms))
+        yield entry
+
+
+def _hide_tags(effects: list[Effect]) -> list[Effect]:
+    """An origin mark is on the first of a query's writes, so they are read backwards."""
+    is_visible = False
+    for at in reversed(range(len(effects))):
+        if (write := SingleRowEffect.of(effects[at])) is not None:
+            is_visible |= write.key != HIDDEN_KEY
+            for mark in write.extra_items[:1]:
+                effects[at] = write if is_visible else (*write[:-1], without_tags(mark))
+                is_visible = False
+    return effects
 
 
 def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:

@@ -45,6 +45,7 @@ def summarize(filters: Sequence[KeyFilter]) -> tuple[KeyFilter, list[Bucket], by
         memoryview(b""),
         [entry for one in filters for entry in one.outline if entry.payload or entry.log_index >= with_times],
         memoryview(msgspec.msgpack.encode([entry for one in origin_window(filters) for entry in one.origin_entries()])),
+        has_tags=None if any(one.has_tags is None for one in filters) else any(one.has_tags for one in filters),
     )
     return summary, buckets, content
 

@@ -10,17 +10,21 @@ import logging
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import starmap
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from msgspec import msgpack
+
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.key_filters import MALFORMED, KeyFilter
+from rewinddb.backup.vaults.format.key_filters import MALFORMED, KeyFilter, tag_hash
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.query_summaries import NO_ROWS_PATTERN, UNSUMMARIZED, QuerySummary
 from rewinddb.backup.vaults.format.row_filter import RowFilter, hashed_rows_of, payload_test, rows_of
 from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect import decode_stored
+from rewinddb.model.effect import decode_stored, has_row_effects
 from rewinddb.model.effect_types import AlterTable, CreateTable, DeleteSystem, PutSystem, RenameDatabase, named
 from rewinddb.model.origin import is_catalog_mark, origin_of
+from rewinddb.model.tags import Tags
 
 if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.query_columns import Column, QueryColumns
@@ -52,6 +56,7 @@ class SummaryReader:
         keys: the entries that write these keys are needed too, in the tables that `has_table` accepts.
         users: if given, the records of other users may be left out.
         needs_all_times: those records may only lack their texts.
+        tags: if given, only the entries that may have all of these are needed, and there are no records.
         progress: receives the log index that has been reached.
     """
 
@@ -65,9 +70,13 @@ class SummaryReader:
     has_table: Callable[[int], bool] = lambda table_id: True
     users: Collection[str] | None = None
     needs_all_times: bool = False
+    tags: Tags | None = None
 
     def read(self, first: int, last: int) -> Iterator[LogEntry]:
         """Raises the errors of `Log.read`."""
+        if self.tags:
+            yield from self._tagged_entries(first, last, self.tags)
+            return
         for runs in self._batches(first, last):
             low, high = max(first, runs[0].filter.first_index), min(last, runs[-1].filter.last_index)
             if low <= high and (columns := self._decode(runs)) is not None:
@@ -76,6 +85,18 @@ class SummaryReader:
                 self.progress(high)
                 first = high + 1
         yield from self._entries(first, last, self.only)
+
+    def _tagged_entries(self, first: int, last: int, tags: Tags) -> Iterator[LogEntry]:
+        hashes = list(starmap(tag_hash, tags.items()))
+        words = [msgpack.encode(name) + msgpack.encode(value) for name, value in tags.items()]
+
+        def needs(run: KeyFilter) -> bool:
+            return self.only(run) and (run.has_tags is None or all(map(run.count, hashes)))
+
+        for entry in self._entries(first, last, needs):
+            is_needed = entry.log_index == last or all(map(entry.payload.__contains__, words))
+            if is_needed or not (entry.payload and has_row_effects(entry.payload)):
+                yield entry
 
     def _entries(self, first: int, last: int, needs: Callable[[KeyFilter], bool]) -> Iterator[LogEntry]:
         for entry in self.log.read(first, last, only=RowFilter(needs, with_origins=True)) if first <= last else ():

@@ -1,6 +1,6 @@
 """Key filters, which let a reader skip the parts of the log that cannot hold the rows that it needs.
 
-A filter describes a run of consecutive entries: a hash of each written key, and everything in the entries but the rows.
+A filter describes a run of consecutive entries: a hash of each written key and tag, and all in them but the rows.
 
 Invariant: filters only save work. Entries without a valid filter are read, and a filter may match keys that its entries
 do not write, but never misses one that they do.
@@ -15,7 +15,7 @@ import json
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Sequence
-from itertools import islice, repeat
+from itertools import islice, repeat, starmap
 from typing import Any, Final, cast
 from zlib import crc32
 
@@ -28,7 +28,7 @@ from rewinddb.backup.vaults.format.query_summaries import QueryRecorder, QuerySu
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.origin import defines_for_later_entries, is_catalog_mark
+from rewinddb.model.origin import TAGS_ITEM, defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"
@@ -49,13 +49,15 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
         min_ms, max_ms: the range of the timestamps.
         oldest_query: the first entry of the oldest query that writes here.
         tables: table ID -> the last entry that writes its rows.
-        hashes: the `key_hash` of each row write, sorted, as 32-bit numbers (all supported platforms are little-endian).
+        hashes: the `key_hash` of each row write and each distinct `tag_hash`, sorted, as 32-bit numbers (all supported
+            platforms are little-endian).
         outline: the entries that have other effects than row writes, without the latter. Also, with empty payloads, the
             last entry and the last one that has a timestamp.
         origins: encoded entries like those of `outline`, which also have a write to NO_TABLE for each origin mark that
             defines a client or a text.
         unused: the place of release 0.8.0's query summary, which is not read.
         queries: see `query_summaries`.
+        has_tags: whether any row write has tags. None if a release that does not hash them has built the filter.
     """
 
     first_index: int
@@ -71,6 +73,7 @@ class KeyFilter(msgspec.Struct, array_like=True, frozen=True):
     origins: memoryview
     unused: object = None
     queries: QuerySummary | None = None
+    has_tags: bool | None = None
 
     def has_any(self, hashes: Collection[int]) -> bool:
         """Whether one of these hashes is among those of the written keys."""
@@ -104,6 +107,10 @@ def key_hash(table_id: int, key: bytes) -> int:
     return crc32(key, crc32(table_id.to_bytes(8, "little")))
 
 
+def tag_hash(name: str, value: str) -> int:
+    return crc32(f"{name}={value}".encode())
+
+
 def count_hash(hashes: memoryview, hashed: int) -> int:
     """Counts a hash in the bytes of sorted ones."""
     numbers = hashes.cast("I")
@@ -117,6 +124,7 @@ class _Builder:
         self.oldest_query = first_index
         self.tables: dict[int, int] = {}
         self.hashes: list[int] = []
+        self.tags: set[tuple[str, str]] = set()
         self.outline: dict[int, LogEntry] = {}
         self.origins: list[LogEntry] = []
         self._seeds: dict[int, int] = {}
@@ -148,6 +156,8 @@ class _Builder:
                     ends.append(position)
                 if (mark := effect[at]) and len(mark) > 3:
                     self._note_query(mark)
+                    if len(mark) > TAGS_ITEM:
+                        self.tags.update(dict(mark[TAGS_ITEM]).items())
             hashes.append(crc32(effect[2], seed))
         ends.append(len(effects))
         if others or not self._recorder.add(log_index, time_ms, effects, ends):
@@ -191,10 +201,11 @@ def describe_entries(entries: Sequence[tuple[int, int, int, bytes]], recorder: Q
         max(times, default=0),
         builder.oldest_query,
         builder.tables,
-        memoryview(array("I", sorted(builder.hashes)).tobytes()),
+        memoryview(array("I", sorted([*builder.hashes, *starmap(tag_hash, builder.tags)])).tobytes()),
         sorted(builder.outline.values()),
         memoryview(msgspec.msgpack.encode(builder.origins)),
         queries=recorder.finish(),
+        has_tags=bool(builder.tags),
     )
 
 

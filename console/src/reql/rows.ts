@@ -613,7 +613,9 @@ export interface ProfileTask {
 export interface QueryJobInfo {
   client_address: string;
   client_port: number;
+  label?: string;
   query: string;
+  tags?: Record<string, string>;
   user: string;
 }
 
@@ -1185,6 +1187,7 @@ export interface VersionRow {
   user: string;
   address: string;
   text: string;
+  tags?: Record<string, string>;
 }
 
 export interface ViolatedRule {

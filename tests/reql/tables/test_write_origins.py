@@ -43,7 +43,9 @@ WRITES = {
 
 @pytest.mark.parametrize("is_inline", [False, True], ids=["general", "inline"])
 @pytest.mark.parametrize("name", WRITES)
-def test_log_records_user_and_query(name: str, is_inline: bool) -> None:
+@pytest.mark.parametrize("tags", [None, {"request": "9f31", "user": "ann"}], ids=["plain", "tagged"])
+def test_log_records_user_and_query(name: str, is_inline: bool, tags: Any) -> None:
+    options = {"tags": tags} if tags else {}
     query, text, expected = WRITES[name]
     log = RecordingLog()
     world = SmallWorld(log.machine, log)
@@ -53,7 +55,7 @@ def test_log_records_user_and_query(name: str, is_inline: bool) -> None:
     numbers = {table.table_id: table.name for table in world.machine.catalog.tables.values()}
     first = log.applied_index + 1
     if is_inline:
-        body = ReQLEncoder().encode([1, query, {}]).encode()
+        body = ReQLEncoder().encode([1, query, options]).encode()
         with pytest.raises(ReqlPermissionError):  # compiles and caches the query without writing
             world.evaluator.start(body, world.context("nobody"))
         response: Any = world.evaluator.try_inline(body, world.context("admin"))
@@ -63,14 +65,14 @@ def test_log_records_user_and_query(name: str, is_inline: bool) -> None:
         if isinstance(response, DeferredResponse):
             response.begin(lambda error: None)
     else:
-        world.run(query)
+        world.run(query, **options)
     reader = OriginReader()
     found: list[Any] = []
     for log_index, effects in log.entries:
         for part in reader.read(log_index, effects):
             if log_index < first:
                 continue
-            assert part.query == QueryId(first)
+            assert (part.query, part.tags) == (QueryId(first), tags)
             assert part.origin[:2] == ("admin", "127.0.0.1")
             assert text is None or part.origin.text == text
             assert {effect[0] for effect in part.effects} <= {PUT_ROW, DELETE_ROW}

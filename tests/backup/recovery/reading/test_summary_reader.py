@@ -187,7 +187,7 @@ def test_log_is_read_if_its_summary_is_unusable(tmp_path: Path, pause_ms: int) -
     _, name = add_vault_filters(past.vault)
     if not pause_ms:
         content = msgspec.msgpack.decode(past.vault.get(name))
-        content[-1][-1][2] = b"no records"
+        content[-1][-2][2] = b"no records"
         past.vault.delete(name)
         past.vault.put(name, msgspec.msgpack.encode(content))
     assert find_writes(request, NullPipe()) == expected
