@@ -170,6 +170,14 @@ def environment_without_login() -> dict[str, str]:
     return {**os.environ, PASSWORD_FILE_VARIABLE: "", TLS_CERT_VARIABLE: ""}
 
 
+where_option = click.option(
+    "--where",
+    multiple=True,
+    metavar="[DB.TABLE:]FIELD=VALUE",
+    help="Only the rows with this value, such as those of one customer. A row must meet one of the conditions.",
+)
+
+
 def same_server(*words: object) -> str:
     """Formats a command for the user to paste, with the connection options that the current one was given."""
     context, options = click.get_current_context(silent=True), []

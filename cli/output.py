@@ -196,6 +196,18 @@ def last_line(document: Mapping[str, Any]) -> list[str]:
     return ["restore successful"] * (document["state"] == "successful")
 
 
+def format_left_rows(row: Mapping[str, Any]) -> Iterator[str]:
+    """Lists the rows that a job with `where` leaves alone."""
+    for field, why in (("moved", "moved between the value and another one"), ("refused", "refused by a constraint")):
+        if listed := row.get(field):
+            yield f"Left alone, because {why}:"
+            for one in listed:
+                constraint = f" ({one['constraint']})" if "constraint" in one else ""
+                yield f"    {one['table']} {json.dumps(one['key'], ensure_ascii=False)}{constraint}"
+            if more := row[f"{field}_rows"] - len(listed):
+                yield f"    and {more:,} more"
+
+
 def format_disk_estimate(row: Mapping[str, Any]) -> list[str]:
     """Describes the field `disk_bytes` of a dry run, unless it is negligible."""
     size = row.get("disk_bytes", 0)

@@ -33,12 +33,14 @@ from rewinddb.cli.options import (
     rename_option,
     same_server,
     table_argument,
+    where_option,
 )
 from rewinddb.cli.output import (
     EXIT_CODES,
     Output,
     RestoreProgressBar,
     format_disk_estimate,
+    format_left_rows,
     format_missing_keys,
     format_rate,
     last_line,
@@ -88,6 +90,7 @@ AFFIXES: Final = ("db_prefix", "db_suffix", "table_prefix", "table_suffix")
 @click.option("--table-prefix", default="", metavar="TEXT", help="Prefix for table names.")
 @click.option("--table-suffix", default="", metavar="TEXT", help="Suffix for table names.")
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only this document of one table; JSON or a string.")
+@where_option
 @click.option("--replace", is_flag=True, help="Replace existing tables.")
 @click.option("--into", "into_url", metavar="URL", help="Write into this server, such as rethinkdb://admin@db1:28015.")
 @click.option(
@@ -114,9 +117,9 @@ def restore_point_in_time(
         if flags["since"] is not None and into_url is None:
             raise BadSetting("--since needs --into.")
         if data_dir is not None:
-            if into_url or any(flags[name] for name in ("selected", "renames", "keys", "replace", *AFFIXES)):
+            if into_url or any(flags[name] for name in ("selected", "renames", "keys", "where", "replace", *AFFIXES)):
                 raise BadSetting(
-                    "--data-dir restores everything; --table, --as, --key and --replace need a server (-c)."
+                    "--data-dir restores everything; --table, --as, --key, --where and --replace need a server (-c)."
                 )
             _restore_into_directory(
                 output, vault_args, server, to, data_dir, image=image, history=history, dry_run=flags["dry_run"]
@@ -124,13 +127,15 @@ def restore_point_in_time(
         parse_recovery_target(to, now_ms())  # only to validate it: a relative time counts from the server's clock
         request = {
             "to": to,
-            **RepairSelection.from_arguments(tables=flags["selected"]).as_fields(has_databases=True),
+            **RepairSelection.from_arguments(tables=flags["selected"], where=flags["where"]).as_fields(
+                has_databases=True
+            ),
             "as": _parse_renames(flags["renames"], flags["selected"]),
             **{name: flags[name] for name in (*AFFIXES, "replace", "dry_run")},
         }
         if into_url is not None:
-            if image or history:
-                raise BadSetting("--image and --history cannot be combined with --into.")
+            if image or history or flags["where"]:
+                raise BadSetting("--image, --history and --where cannot be combined with --into.")
             from rewinddb.cli.restore_into import RemoteServer, rescue_into_remote, restore_into_remote
 
             remote = RemoteServer(into_url, flags["into_password_file"] or "", flags["into_tls_ca"] or "")
@@ -217,7 +222,15 @@ def _restore_into_server(
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
         output.done(
-            [*row["lines"], *previews, *_format_method(row, "would be"), *notes, *format_disk_estimate(row)], row
+            [
+                *row["lines"],
+                *previews,
+                *_format_method(row, "would be"),
+                *format_left_rows(row),
+                *notes,
+                *format_disk_estimate(row),
+            ],
+            row,
         )
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
@@ -226,7 +239,9 @@ def _restore_into_server(
         *format_missing_keys(row.get("not_there", ())),
         *format_gap_lines(row),
         *_format_method(row, "were"),
+        *format_left_rows(row),
         f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])} in {row['seconds']:.2f} seconds, {rate}",
+        *([f"To reverse this: {same_server('undo', row['query'])}"] if "query" in row else []),
         *last_line(row),
     ]
     output.done(lines, row)
@@ -235,6 +250,17 @@ def _restore_into_server(
 def _format_method(row: Row, verb: str) -> list[str]:
     """Says which tables a restore takes from the server's storage, and which it copies from the history."""
     revived, unchanged = row.get("revived", []), row.get("unchanged", [])
+    if (row.get("rewritten") and len(unchanged) < len(row["effects"])) or "where" in row:
+        written = (one for one in row["effects"] if one["table"] in row["restored"] or one["table"] not in unchanged)
+        counts = [
+            f"    {one['table']}: {one['inserted']} inserted, {one['changed']} changed, {one['deleted']} deleted"
+            for one in written
+        ]
+        return (
+            [f"Only the rows that differ {verb} written."]
+            if row["dry_run"]
+            else ["Only the rows that differ were written:", *counts]
+        )
     if not revived and not unchanged:
         is_undrop = row["to"].startswith("before-drop:") and "into" not in row
         return [f"The rows {verb} copied from the history."] if is_undrop else []

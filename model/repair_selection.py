@@ -15,13 +15,14 @@ from typing import Any, Final
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
+from rewinddb.model.row_conditions import Condition, parse_conditions
 from rewinddb.model.selection import TableName, parse_name
 
 MAX_QUERIES: Final = 1000
 LISTS: Final = {"databases": "database", "tables": "table", "keys": "key", "queries": "query"}
 """The selectors that take several values, each with the field for a single one."""
 
-SELECTORS: Final = (*LISTS, *LISTS.values(), "user", "address")
+SELECTORS: Final = (*LISTS, *LISTS.values(), "user", "address", "where")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -31,11 +32,13 @@ class RepairSelection:
     Attributes:
         names: tables and databases.
         keys: primary keys.
+        where: the conditions, of which a row must meet one.
         queries, user, address: select writes.
     """
 
     names: tuple[TableName, ...] | None = None
     keys: tuple[Any, ...] | None = None
+    where: tuple[Condition, ...] | None = None
     queries: tuple[QueryId, ...] | None = None
     user: str | None = None
     address: str | None = None
@@ -50,6 +53,8 @@ class RepairSelection:
         if table := next((name for name in databases if name.table is not None), None):
             raise BadSetting(f"`{table}` is not of the form DATABASE.")
         keys = _values(fields, "keys")
+        if keys and "where" in fields:
+            raise BadSetting("`keys` cannot be combined with `where`.")
         if len(keys) > max_keys:
             raise BadSetting(f"`keys` must be 1 to {max_keys} primary keys.")
         for key in keys:
@@ -60,6 +65,7 @@ class RepairSelection:
         return cls(
             names=tuple(dict.fromkeys([*databases, *tables])) or None,
             keys=tuple(keys) or None,
+            where=parse_conditions(_values(fields, "where")) or None,
             queries=tuple(dict.fromkeys(map(QueryId.parse, queries))) or None,
             user=_text(fields, "user"),
             address=_text(fields, "address"),
@@ -91,6 +97,7 @@ class RepairSelection:
             "databases": self.databases if has_databases else None,
             "tables": self.tables if has_databases else list(map(str, self.names or ())),
             "keys": list(self.keys or ()),
+            "where": list(map(str, self.where or ())),
             "queries": list(map(str, self.queries or ())),
             "user": self.user,
             "address": self.address,
@@ -109,8 +116,8 @@ def _is_empty(name: str, value: Any) -> bool:
 
 def _values(fields: Mapping[str, Any], name: str) -> list[Any]:
     """Joins a list with its singular form. A single value may also stand in place of the list."""
-    many = fields.get(name, [])
-    return [*(many if isinstance(many, list) else [many]), *([fields[LISTS[name]]] if LISTS[name] in fields else [])]
+    many, single = fields.get(name, []), LISTS.get(name, "")
+    return [*(many if isinstance(many, list) else [many]), *([fields[single]] if single in fields else [])]
 
 
 def _texts(fields: Mapping[str, Any], name: str) -> list[str]:

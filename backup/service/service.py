@@ -189,9 +189,7 @@ class BackupService:
         self.restore_queue = JobQueue(
             RESTORES, documents, seconds=seconds, work=self._restore, describe=describe_restore
         )
-        self.undo_queue = JobQueue(
-            UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo, is_resumable=True
-        )
+        self.undo_queue = JobQueue(UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo)
 
     # -- lifecycle
 

@@ -112,6 +112,8 @@ class SourceJobs:
 
     async def restore(self, job: Job[RestoreJob], locally: Work[RestoreJob]) -> RestoreJob:
         row, access = job.row, self._context.access()
+        if access is not None and row.where:
+            raise RewindError(f"`where` is not available on a proxy of {access.url}.", "Select the rows by `keys`.")
         names = [*row.databases, *row.tables]
         if access is not None and self._context.replication.replicator is None and row.to.startswith("before-drop:"):
             await self._prover.prove(names, job.check_cancelled)  # waits for the connection, as after a restart

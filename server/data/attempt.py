@@ -147,6 +147,10 @@ class Attempt(AttemptRows):
         self.reads.add_count(table_id)
         return self.snapshot.count(table_id, self.maybe_yield) + self.added.get(table_id, 0)
 
+    def depend_on_table(self, table_id: int) -> None:
+        """Makes any write to the table a conflict, without reading it."""
+        self.reads.add_range(table_id, Span(PRIMARY, b"", END, 0, reverse=False))
+
     def table_of(self, index_id: int) -> int:
         if index_id not in self.catalog.index_tables:
             raise Conflict  # the index was dropped meanwhile

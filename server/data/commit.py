@@ -20,7 +20,7 @@ Runs on the reactor thread.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Protocol
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
@@ -210,11 +210,15 @@ class GatedBatch(RowBatch):
         self._query = query
         self._unpacked: list[Effect] | None = None
 
-    def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Fills an empty batch with rows that may swap their unique keys. Raises ConstraintViolation."""
+    def put_all(self, rows: Mapping[bytes, bytes | None], new: Collection[bytes] = ()) -> None:
+        """Fills an empty batch with rows that may swap their unique keys. Raises ConstraintViolation.
+
+        `new` has the keys of those that do not exist yet.
+        """
         assert not self.effects
         _check_together(self._check, rows)
-        table_id = self._table_id
+        table_id, self.new = self._table_id, len(new)
+        rows = dict.fromkeys(new) | dict(rows) if new else rows  # the log takes the first ones for inserts
         self.effects += [
             (DELETE_ROW, table_id, key) if row is None else (PUT_ROW, table_id, key, row) for key, row in rows.items()
         ]
@@ -262,7 +266,7 @@ class PreviewBatch(RowBatch):
         """The size of the unique keys that it remembers."""
         return 0 if self._check is None else self._check.size
 
-    def put_all(self, rows: Mapping[bytes, bytes | None]) -> None:
+    def put_all(self, rows: Mapping[bytes, bytes | None], new: Collection[bytes] = ()) -> None:
         """See `GatedBatch.put_all`."""
         _check_together(self._check, rows)
 

@@ -73,6 +73,11 @@ class JobDocument(Document, frozen=True, kw_only=True):
     attempt: int | UnsetType = UNSET
 
     @property
+    def is_resumable(self) -> bool:
+        """Whether its work can resume from its committed state."""
+        return False
+
+    @property
     def omissions(self) -> Sequence[str]:
         """What it was asked to do, and has not done."""
         return ()
@@ -257,7 +262,6 @@ class JobQueue(Generic[JobT]):
         seconds: a monotonic clock.
         work: runs a job and returns its final document. Raises RewindError on failure.
         describe: returns the event log's row for a finished job.
-        is_resumable: whether `work` can resume from a job's committed state.
         recover: like `work`, for an interrupted job: finds out whether it had succeeded. If not, it raises
             Interrupted.
     """
@@ -270,7 +274,6 @@ class JobQueue(Generic[JobT]):
         seconds: MonotonicClock,
         work: Work[JobT],
         describe: Callable[[JobT], LogEvent],
-        is_resumable: bool = False,
         recover: Work[JobT] | None = None,
     ) -> None:
         self.collection = collection
@@ -281,7 +284,6 @@ class JobQueue(Generic[JobT]):
         self._work = work
         self._recover = recover
         self._describe = describe
-        self._is_resumable = is_resumable
         self._waiters: dict[str, list[Callable[..., None]]] = {}
         self._deletion: tuple[str, str] = ("", "")  # the ID and the reason of the last cancellation
         self._postponed: set[str] = set()
@@ -536,7 +538,7 @@ class JobQueue(Generic[JobT]):
         proposed = None if job is None else job.outcome
         is_interrupted, is_postponed = isinstance(failure, Interrupted), isinstance(failure, Postponed)
         may_retry = is_interrupted and (row.attempt or 1) < MAX_ATTEMPTS
-        if is_postponed or (self._is_resumable and may_retry):
+        if is_postponed or (row.is_resumable and may_retry):
             return await self._requeue(row, row.attempt if is_postponed else (row.attempt or 1) + 1)
 
         def effects(catalog: Catalog) -> Iterator[Effect]:

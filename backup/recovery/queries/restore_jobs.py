@@ -6,7 +6,7 @@ Past data is read and validated here. The server receives only rows that were ei
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -20,6 +20,7 @@ from rewinddb.backup.recovery.queries.diff import ALL_KEYS, DiffPage, DiffReport
 from rewinddb.backup.recovery.queries.past_access import PastAccess, Viewer
 from rewinddb.backup.recovery.queries.versions import DocumentVersion, VersionRow, document_versions
 from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted
+from rewinddb.backup.recovery.reading.condition_check import check_conditions
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest, SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.local_log import LogSegmentReleased
@@ -42,6 +43,7 @@ from rewinddb.backup.recovery.reading.target_scan import (
     select_tables,
     unwritten_tables,
 )
+from rewinddb.backup.recovery.restore.changed_rows import changed_chunks, has_few_changes
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging, StagedTable
 from rewinddb.backup.recovery.restore.gap_report import format_gap, judge_tables
@@ -62,10 +64,12 @@ from rewinddb.backup.vaults.planning.recovery_target import (
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport, ReplicationGap, extend_gaps
 from rewinddb.model.catalog import Table
 from rewinddb.model.clock_steps import corrected_ms
+from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import Origin, first_entry_with_origins
 from rewinddb.model.provenance import TABLE_RECORDS
+from rewinddb.model.row_conditions import Condition, RowMatcher
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -76,39 +80,6 @@ SMALLER_DIFF: Final = "A diff of fewer tables or of a shorter period needs less,
 SMALLER_RESTORE: Final = (
     "A restore of single rows with `--key` needs none, and one with `--data-dir` can use another disk."
 )
-
-
-class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
-    """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort.
-
-    `stored` has those of the request's `stored` tables that are selected, and were not written after the target.
-    For `incomplete`, see `RepairJob`.
-    """
-
-    plan: dict[str, Any]
-    lines: list[str]
-    tables: list[PastTable]
-    warnings: list[str] = []
-    unproved: dict[int, Verdict] | UnsetType = UNSET
-    stored: list[int] = []
-    incomplete: list[str] = []
-
-
-class RowsCounted(Event, tag="counted", frozen=True):
-    """The total number of rows. Sent before the first chunk."""
-
-    rows: int
-
-
-class EntriesStaged(Event, tag="entries", frozen=True):
-    """The index entries that the restore can reuse. Sent after the last chunk."""
-
-    tables: list[StagedTable]
-    warnings: list[str]
-
-
-class Heartbeat(Event, tag="heartbeat", frozen=True):
-    """Shows that a long log is still being read, so that it is not mistaken for a stalled vault."""
 
 
 class PastDocument(Struct, frozen=True):
@@ -133,6 +104,63 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     disk_bytes: int = 0
 
 
+class PresentState(Struct, frozen=True, kw_only=True):
+    """The server's tables at `log_index`, for a restore that may write only the rows that differ.
+
+    Attributes:
+        successors: UUID of a present or replaced table -> the ID, name and primary key of the present one.
+        max_rows: the most changed rows for which whole tables are restored in that way.
+    """
+
+    log_index: int
+    successors: dict[str, tuple[int, str, str]]
+    max_rows: int
+    where: tuple[Condition, ...] = ()
+
+
+class RewritePlan(Struct, frozen=True, kw_only=True):
+    """The target, the present ID of each table that still exists, and the result of `check_conditions`."""
+
+    read: TablesRead
+    present_ids: dict[int, int]
+    conditions: list[Condition] = []
+    uncovered: list[str] = []
+
+
+class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
+    """The plan, as JSON and as text, and the selected tables. Sent first, so that the server can abort.
+
+    `stored` has those of the request's `stored` tables that are selected, and were not written after the target.
+    For `incomplete`, see `RepairJob`. With `rewrite`, the chunks are those of `changed_rows`.
+    """
+
+    plan: dict[str, Any]
+    lines: list[str]
+    tables: list[PastTable]
+    warnings: list[str] = []
+    unproved: dict[int, Verdict] | UnsetType = UNSET
+    stored: list[int] = []
+    incomplete: list[str] = []
+    rewrite: RewritePlan | None = None
+
+
+class RowsCounted(Event, tag="counted", frozen=True):
+    """The total number of rows. Sent before the first chunk."""
+
+    rows: int
+
+
+class EntriesStaged(Event, tag="entries", frozen=True):
+    """The index entries that the restore can reuse. Sent after the last chunk."""
+
+    tables: list[StagedTable]
+    warnings: list[str]
+
+
+class Heartbeat(Event, tag="heartbeat", frozen=True):
+    """Shows that a long log is still being read, so that it is not mistaken for a stalled vault."""
+
+
 RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
 
 
@@ -149,6 +177,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
         is_dry_run: send no rows, but count those of another cluster, which cannot be compared with the present.
+        present: set if the restore is in place.
         min_staged_entries: stage stored index entries if rows times indexes reach this number; None for never.
     """
 
@@ -164,6 +193,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     scratch: Path | None = None
     is_dry_run: bool = False
     min_staged_entries: int | None = None
+    present: PresentState | None = None
 
 
 def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]) -> TablesRead:
@@ -182,6 +212,9 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         verdicts = judge_tables(source, scan, tables)
         notices = [notice for verdict in verdicts.values() for notice in verdict.notices()]
         stored = _unchanged_tables(request, planned, source, [table.table_id for table in tables], state.log_index)
+        gaps = sorted((one.gap for one in verdicts.values() if one.gap is not None), key=lambda gap: gap["table"])
+        read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps)
+        rewrite = _plan_rewrite(request, planned, source, definitions, stored, read, pipe)
         pipe.send(
             TablesFound(
                 plan=planned.as_plain(),
@@ -191,15 +224,17 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
                 incomplete=list(_earlier_drops(request, planned, scan)),
                 unproved={key: verdict for key, verdict in verdicts.items() if verdict.gap} or UNSET,
                 stored=sorted(stored),
+                rewrite=rewrite,
             )
         )
-        gaps = sorted((one.gap for one in verdicts.values() if one.gap is not None), key=lambda gap: gap["table"])
-        documents = (
-            []
-            if request.keys is None
-            else _documents(source, scan, tables, request.keys, request.source.make_scratch())
-        )
-        read = TablesRead(log_index=state.log_index, time_ms=state.time_ms, not_in_step=gaps, documents=documents)
+        if rewrite is not None:
+            _send_changed_rows(
+                request, source, rewrite, [one for one in definitions if one.table_id not in stored], pipe
+            )
+            return read
+        if request.keys is not None:
+            documents = _documents(source, scan, tables, request.keys, request.source.make_scratch())
+            read = replace_fields(read, documents=documents)
         is_foreign = _is_foreign(request, planned.known)
         local, table_ids = request.source.log, [table.table_id for table in tables]
         must_count = is_foreign or (local is not None and planned.known.has_other_erasures(local.erasures, table_ids))
@@ -240,18 +275,88 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
     return read
 
 
-def _unchanged_tables(
-    request: ReadTables, planned: RestorePlan, source: RestoreSource, table_ids: Sequence[int], target: int
+def _plan_rewrite(
+    request: ReadTables,
+    planned: RestorePlan,
+    source: RestoreSource,
+    tables: Sequence[PastTable],
+    unchanged: Collection[int],
+    read: TablesRead,
+    pipe: WorkerPipe[RestoreEvent, ChunksTaken],
+) -> RewritePlan | None:
+    """Returns None if tables have to be copied or revived. With `where`, it raises BadSetting instead."""
+    if (present := request.present) is None:
+        return None
+    span, first = source.span(max(present.log_index, read.log_index)), read.log_index + 1
+    found = {one.table_id: present.successors.get(one.uuid) for one in tables}
+    ids = {
+        one.table_id: now[0] for one in tables if (now := found[one.table_id]) and now[2] == one.definition.primary_key
+    }
+    if not present.where:
+        table_ids = [one.table_id for one in tables]
+        may_rewrite = all(ids.get(one) == one for one in table_ids) and _has_own_rows(
+            request, planned, source, table_ids
+        ) >= {*table_ids}
+        may_rewrite = may_rewrite and request.stored.keys() >= {*table_ids}
+        changed = [one for one in table_ids if one not in unchanged]
+        is_small = may_rewrite and has_few_changes(span, changed, first, present.max_rows)
+        return RewritePlan(read=read, present_ids=ids) if is_small else None
+    if _is_foreign(request, planned.known):
+        raise BadSetting("`where` compares the target with the present, so it needs this cluster's own history.")
+    names = _condition_names(present, [one for one in tables if one.table_id in ids])
+    names |= {ids[table_id]: each for table_id, each in names.items()}
+    checked = check_conditions(present.where, span, names, first, request.source.make_scratch(), pipe.step)
+    return RewritePlan(read=read, present_ids=ids, conditions=checked.conditions, uncovered=checked.uncovered)
+
+
+def _condition_names(present: PresentState, tables: Iterable[PastTable]) -> dict[int, tuple[str, str]]:
+    return {one.table_id: (str(one.name), present.successors[one.uuid][1]) for one in tables}
+
+
+def _send_changed_rows(
+    request: ReadTables,
+    source: RestoreSource,
+    plan: RewritePlan,
+    tables: Sequence[PastTable],
+    pipe: WorkerPipe[RestoreEvent, ChunksTaken],
+) -> None:
+    present, scratch = request.present, request.scratch
+    assert present is not None and scratch is not None
+    existing, matchers = {one.table_id: one for one in tables if one.table_id in plan.present_ids}, None
+    if plan.conditions:
+        matchers = {
+            one: RowMatcher(plan.conditions, *names)
+            for one, names in _condition_names(present, existing.values()).items()
+        }
+        existing = {table_id: one for table_id, one in existing.items() if matchers[table_id].conditions}
+    span, first = source.span(max(present.log_index, plan.read.log_index)), plan.read.log_index + 1
+    scratch.mkdir(parents=True, exist_ok=True)
+    with reporting_damaged_images():
+        send_chunks(
+            pipe, scratch, changed_chunks(span, existing, plan.present_ids, first, matchers, scratch, pipe.step)
+        )
+
+
+def _has_own_rows(
+    request: ReadTables, planned: RestorePlan, source: RestoreSource, table_ids: Sequence[int]
 ) -> set[int]:
-    """Returns the tables whose rows on the server are those that a copy would get."""
+    """Returns the tables whose rows on the server follow from those of this history by its log."""
     local = request.source.log
     # Between the history of a predecessor and the present lies a recovery, which may have changed rows without a log.
     if local is None or not (source.is_trusted or source.plan.image.cluster_id == local.cluster_id):
         return set()
+    if not planned.known.has_other_erasures(local.erasures, table_ids):
+        return set(table_ids)
+    return {one for one in table_ids if not planned.known.has_other_erasures(local.erasures, [one])}
+
+
+def _unchanged_tables(
+    request: ReadTables, planned: RestorePlan, source: RestoreSource, table_ids: Sequence[int], target: int
+) -> set[int]:
+    """Returns the tables whose rows on the server are those that a copy would get."""
     last_index = max(target, request.unknown_index)
-    found = {one for one in table_ids if one in request.stored and request.stored[one] <= last_index}
-    if planned.known.has_other_erasures(local.erasures, found):
-        found = {one for one in found if not planned.known.has_other_erasures(local.erasures, [one])}
+    candidates = [one for one in table_ids if one in request.stored and request.stored[one] <= last_index]
+    found = _has_own_rows(request, planned, source, candidates)
     unknown = {one for one in found if request.stored[one] > target}
     return found - unknown | (unwritten_tables(source.log, unknown, target + 1, last_index) if unknown else set())
 

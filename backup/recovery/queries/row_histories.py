@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from rewinddb.backup.recovery.queries.sole_writes import find_sole_writes
+from rewinddb.backup.recovery.queries.table_replacements import RESTORES
 from rewinddb.backup.recovery.queries.undo_targets import (
     NotInLog,
     TargetsFound,
@@ -119,7 +120,14 @@ def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
 
 
 def _revert_records(entry: LogEntry) -> Iterator[Write]:
-    """Yields for each write of an undo `Reverted.is_selective`, and what `encode_reverted` stored."""
+    """Yields for each write of an undo `Reverted.is_selective`, and what `encode_reverted` stored.
+
+    For each write of a restore, it yields the log index of its target.
+    """
+    for put in logged_documents(entry.payload, RESTORES)[-1:]:
+        changes = row_changes(decode_stored(entry.payload).effects)
+        for position, (table_id, key, _) in enumerate(changes, write_position(entry.log_index, 0)):
+            yield Write(table_id, key, position, table_id, d.dumps(put.document.get("log_index") or 0))
     for put in logged_documents(entry.payload, UNDOS)[-1:]:
         is_selective = bool(put.document.get("only_fields") or put.document.get("ignore_fields"))
         changes = row_changes(decode_stored(entry.payload).effects)
@@ -183,8 +191,12 @@ def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelecti
     # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10 but not that at 20, it
     # must know so before it folds those two.
     reverts: dict[int, list[Reverted]] = {}
+    restored_from: dict[int, int] = {}
     for note in row.notes:
-        is_selective, records = d.loads(note.row or b"")
+        if isinstance(noted := d.loads(note.row or b""), int):
+            restored_from[note.position] = noted
+            continue
+        is_selective, records = noted
         reverts[note.position] = [Reverted(at, at + more, tuple(path), is_selective) for at, more, *path in records]
     builder, before = None, row.before
     for write in row.writes:
@@ -193,10 +205,11 @@ def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelecti
             continue
         builder = builder or HistoryBuilder(before, list(chain(*reverts.values())) if reverts else (), selection)
         position = write.position
-        if write.restore is None:
+        source_index = restored_from.get(position) if write.restore is None else write.restore.source_index
+        if source_index is None or write.is_target:
             builder.add(write.row, position, write.is_target, reverts.get(position, ()), units.get(position, ""))
         else:
-            builder.history.replace(write.row, position, write_position(write.restore.source_index + 1, 0))
+            builder.history.replace(write.row, position, write_position(source_index + 1, 0))
     return None if builder is None else builder.history
 
 

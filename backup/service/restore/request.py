@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Any, Final, NamedTuple
 
-from msgspec import UNSET, UnsetType
+from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.recovery.restore.definitions import check_definitions
@@ -26,6 +26,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
+from rewinddb.model.row_conditions import MovedRow, parse_conditions
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql.context.permissions import ADMIN
@@ -59,6 +60,14 @@ class TablePreview(Document, frozen=True, kw_only=True, rename={"source": "from"
     deleted: int
 
 
+class RefusedRow(Struct, frozen=True):
+    """A row that a restore with `where` leaves alone, because its earlier version would violate the `constraint`."""
+
+    table: str
+    key: Any
+    constraint: str
+
+
 class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"}):
     """A row of `rethinkdb.restores`.
 
@@ -66,10 +75,14 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
         to: the recovery target, with a relative time made absolute.
         vault: the name of one of the server's vaults, or the settings of another (`VaultAccess`).
         keys: restore only these documents of a single table.
+        where: restore only the rows that meet one of these conditions.
+        rewritten: only the rows that differ are written (`row_rewrite`), by the query with the ID `query`.
+        moved, moved_rows, refused, refused_rows: the first of the rows that `where` leaves alone, and their numbers.
+        uncovered: the tables whose rows have no field of `where`.
         moment: the time of the last entry at the target.
         plan, lines: the restore plan as JSON and, for a dry run, as text.
         into: the URL of the proxied cluster, if tables are restored there.
-        effects: the outcome of a dry run, or what is written to that cluster.
+        effects: the outcome of a dry run, or what is `rewritten` or written to that cluster.
         revived: those of the `restored` tables that were kept, so that no rows were copied.
         unchanged: those that nothing had changed since the target, and that stayed in place.
         disk_bytes: for a dry run, about the most disk space that the rows and their log need.
@@ -104,6 +117,18 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
     not_there: list[Any] | UnsetType = UNSET
     into: str | UnsetType = UNSET
     disk_bytes: int | UnsetType = UNSET
+    where: list[str] | UnsetType = UNSET
+    rewritten: bool | UnsetType = UNSET
+    query: str | UnsetType = UNSET
+    moved: list[MovedRow] | UnsetType = UNSET
+    moved_rows: int | UnsetType = UNSET
+    refused: list[RefusedRow] | UnsetType = UNSET
+    refused_rows: int | UnsetType = UNSET
+    uncovered: list[str] | UnsetType = UNSET
+
+    @property
+    def is_resumable(self) -> bool:
+        return bool(self.where)
 
     @property
     def remote_tables(self) -> list[str]:
@@ -111,6 +136,8 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
         return [effect.source for effect in self.effects or ()] if self.into else []
 
     def describe_failure(self, reason: str) -> str:
+        if self.where and self.query and self.rows:
+            return f"{reason} Rows that were already restored: {self.rows}. The same restore completes it."
         note = f" What was written to {self.into} stays. To complete it, repeat the restore with `replace`."
         return reason.removesuffix(note) + note if self.into and not self.dry_run else reason
 
@@ -156,7 +183,7 @@ def parse_restore(
     fields.any("id")
     undrop = fields.text("undrop")
     to = _recovery_target(fields.any("to"), undrop, now_ms)
-    selection = fields.selection("databases", "tables", "keys", max_keys=MAX_KEYS)
+    selection = fields.selection("databases", "tables", "keys", "where", max_keys=MAX_KEYS)
     databases, tables = selection.databases, selection.tables
     if undrop is not None:
         if selection.names:
@@ -176,12 +203,15 @@ def parse_restore(
         tables=tables,
         renames=_renames(fields.any("as")),
         keys=list(selection.keys or ()) or None,
+        where=list(map(str, selection.where or ())) or UNSET,
         replace=fields.flag("replace", default=False),
         dry_run=fields.flag("dry_run", default=False),
         **{name: fields.text(name, "") for name in Affixes._fields},
     )
     if job.keys is not None and (len(tables) != 1 or databases):
         raise refuse("`keys` requires exactly one table.")
+    if job.where and (not job.replace or undrop or job.renames or any(job.affixes)):
+        raise refuse("`where` restores rows in place: it requires `replace`, and takes no `undrop`, `as` or affix.")
     waits = fields.flag("wait", default=False)
     fields.end()
     check_key_and_name(RESTORES.name, key, job.name)
@@ -306,4 +336,6 @@ def restore_origin(job: RestoreJob, targets: Sequence[TableToRestore]) -> Writin
     names = ", ".join(str(target.name) for target in targets[:SHOWN_TARGETS])
     more = f" and {len(targets) - SHOWN_TARGETS} more" if len(targets) > SHOWN_TARGETS else ""
     what = names + more if job.keys is None else f"{plural(len(job.keys), 'row', 'rows')} of {names}"
+    if job.where:  # the text of a query has no data
+        what += f" by {', '.join(dict.fromkeys(one.field for one in parse_conditions(job.where)))}"
     return WritingQuery(job.requested_by, job.requested_from, f"restore of {what} to {describe_target(job.to)}")

@@ -4,7 +4,8 @@
 
 The first source that has all the data is used. Nothing is written until the whole request has been validated, and the
 rows from a source that fails midway are dropped before the next is tried. `reuse` names the tables whose rows are
-still stored, and need not be read at all.
+still stored, and need not be read at all. If only a few rows of live tables have changed, or `where` selects some,
+`in_place` writes just those.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from __future__ import annotations
 import logging
 import secrets
 from collections.abc import Callable, Sequence, Set
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -35,6 +37,8 @@ from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
 from rewinddb.backup.service.restore.history_reader import BEYOND_HISTORY, HistoryReader, NamedSource
+from rewinddb.backup.service.restore.in_place import InPlace
+from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
@@ -107,6 +111,7 @@ class RestoreRunner:
         self._tables: TableRestore | None = None  # the restore in progress
         self._scratch: ScratchTables | None = None  # its tables
         self._staged = NOTHING_STAGED  # by its worker
+        self._may_rewrite = False  # whether it may write only the rows that differ
         self._has_cleaned_up = False
 
     async def restore(self, job: Job[RestoreJob]) -> RestoreJob:
@@ -115,6 +120,7 @@ class RestoreRunner:
         scratch.parent.mkdir(parents=True, exist_ok=True)
         copied: set[int] = set()  # the stored tables that have turned out not to be usable
         self._scratch = built = ScratchTables()
+        self._may_rewrite = job.row.replace and job.row.keys is None
         try:
             while True:
                 try:
@@ -122,6 +128,7 @@ class RestoreRunner:
                 except MustCopy as error:
                     log.info("%s The rows are copied from the history.", error.message)
                     copied |= error.table_ids
+                    self._may_rewrite = False  # all tables must appear together
                 finally:
                     await self._ports.in_thread(remove_tree, scratch)
         finally:
@@ -161,7 +168,11 @@ class RestoreRunner:
             job.check_cancelled()
             job.row = replace(job.row, phase=f"reading from {name}")
             stored = StoredTables.usable_by(job.row, self._machine, self._is_damaged, copied)
-            return await self._from_source(job, scratch, source, warnings, stored, built)
+            if not self._may_rewrite or not (job.row.where or stored.written):
+                return await self._from_source(job, scratch, source, warnings, stored, built, None)
+            with closing(InPlace(self._ports, job)) as in_place:
+                source = replace(source, log=await history.describe_log(in_place.present.log_index))
+                return await self._from_source(job, scratch, source, warnings, stored, built, in_place)
 
         def warn(name: str, error: WorkerFailed) -> None:
             warnings.append(f"{name} could not be used: {error.message}")
@@ -182,7 +193,11 @@ class RestoreRunner:
             row = await self._restore_documents(job, row, targets[0], read.documents)
         if not row.dry_run:
             return row
-        if row.keys is None:
+        if row.rewritten:
+            row = replace(
+                row, disk_bytes=require_room(scratch.parent, history.disk_usage, row.bytes if row.where else 0)
+            )
+        elif row.keys is None:
             try:
                 row = await self._preview_tables(job, row, targets, read, source)
             except WorkerFailed:
@@ -201,13 +216,16 @@ class RestoreRunner:
         warnings: Sequence[str],
         stored: StoredTables,
         built: ScratchTables,
+        in_place: InPlace | None,
     ) -> _Attempt:
         """One attempt. Tables are written as they are read; single documents and dry runs are handled afterwards."""
         row, ports = job.row, self._ports
         catalog, maybe_yield = ports.data.catalog, ports.fibers.maybe_yield
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
-        request = _read_request(row, source, scratch, stored, built)
+        request = replace(
+            _read_request(row, source, scratch, stored, built), present=in_place.present if in_place else None
+        )
         progress = _RestoreProgress(job)
         self._staged = NOTHING_STAGED
 
@@ -222,6 +240,11 @@ class RestoreRunner:
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
+            if in_place is not None and found.rewrite is not None:
+                row = await self._rewrite(
+                    in_place, _with_target(row, found, warnings), found, targets, stored, receiver
+                )
+                return _Attempt(row, found, found.rewrite.read, targets, source)
             tables, stored = None, stored.only(found.stored)
             await self._in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
             if row.keys is None:
@@ -272,6 +295,25 @@ class RestoreRunner:
         finally:
             self._tables = None
             await receiver.close()
+
+    async def _rewrite(
+        self,
+        in_place: InPlace,
+        row: RestoreJob,
+        found: TablesFound,
+        targets: Sequence[TableToRestore],
+        stored: StoredTables,
+        receiver: RowReceiver[TablesRead],
+    ) -> RestoreJob:
+        assert found.rewrite is not None
+        _require_proved(found, targets)
+        if not row.where:
+            stored = stored.only([target.source.table_id for target in targets])
+            row = await self._in_fiber(partial(self._with_stored, replace(row, rows=0, bytes=0), targets, stored))
+        data, maybe_yield = self._data, self._ports.fibers.maybe_yield
+        return await in_place.rewrite(
+            row, found.rewrite, targets, receiver, lambda: stored.check(data.catalog.snapshot(), targets, maybe_yield)
+        )
 
     def _check_room(self) -> None:
         """Also ends the pause of compactions when level 0 is half full."""
@@ -401,6 +443,23 @@ async def restore_sources(history: HistoryReader, row: RestoreJob) -> list[Named
     return [named for named in sources if named.source.vault is not None or not needs_vault]
 
 
+def _with_target(row: RestoreJob, found: TablesFound, warnings: Sequence[str]) -> RestoreJob:
+    """Describes what a rewrite reads. One that resumes has done so before."""
+    assert found.rewrite is not None
+    read = found.rewrite.read
+    described = replace(
+        row,
+        log_index=read.log_index,
+        moment=format_time(read.time_ms) if read.time_ms else None,
+        plan=found.plan,
+        restored=[str(table.name) for table in found.tables],
+        warnings=[*warnings, *found.warnings],
+        not_in_step=read.not_in_step or UNSET,
+        incomplete=found.incomplete or UNSET,
+    )
+    return row if row.query else described
+
+
 def _require_proved(found: TablesFound, overwriting: Sequence[TableToRestore]) -> None:
     require_proved((found.unproved or {}).get(target.source.table_id) for target in overwriting)
 
@@ -496,7 +555,7 @@ def _read_request(
     row: RestoreJob, source: HistorySource, scratch: Path, stored: StoredTables, built: ScratchTables
 ) -> ReadTables:
     # The tables of an earlier attempt, or of the proxied cluster, must not be joined by those of a later `latest`.
-    log_index = row.log_index if row.into else built.log_index if built.ids else None
+    log_index = row.log_index if row.into or row.query else built.log_index if built.ids else None
     return ReadTables(
         source=source,
         to=row.to if log_index is None or row.to.startswith("image:") else f"index:{log_index}",

@@ -32,8 +32,8 @@ from rewinddb.storage.machine import Machine
 class MustCopy(RewindError):
     """Some stored tables cannot be used after all. The restore copies them too. `reasons` is by table ID."""
 
-    def __init__(self, reasons: Mapping[int, str]) -> None:
-        super().__init__(" ".join(reasons.values()))
+    def __init__(self, reasons: Mapping[int, str], message: str = "") -> None:
+        super().__init__(message or " ".join(reasons.values()))
         self.table_ids = set(reasons)
 
 

@@ -12,7 +12,7 @@ successful. A restore that fails or is cancelled leaves nothing, and the next le
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -52,6 +52,7 @@ from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import GatedBatch, PreviewBatch
+from rewinddb.server.data.ports import SnapshotRows
 from rewinddb.server.data.transactions import Transactions
 from rewinddb.server.jobs.queue import Job
 from rewinddb.server.system_tables.db_config import drop_effects
@@ -85,6 +86,7 @@ class PipelinedData(Data, Protocol):
         self, change: CatalogChange, query: WritingQuery, last_check: Callable[[], None] | None = None
     ) -> Any: ...
     def previewing(self, table_id: int) -> PreviewBatch: ...
+    def view(self) -> SnapshotRows: ...
     def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
@@ -385,10 +387,10 @@ def _definition_changes(present: TableDefinition, restored: TableDefinition) -> 
     yield from (f"adds {constraint}" for constraint in restored.lifted_by(present))
 
 
-def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]]) -> None:
+def fill_batch(batch: GatedBatch | PreviewBatch, rows: Sequence[tuple[bytes, bytes]], new: Collection[bytes]) -> None:
     """Adds restored documents to a batch. Raises BadSetting if they would violate a constraint."""
     try:
-        batch.put_all(dict(rows))
+        batch.put_all(dict(rows), new)
     except ConstraintViolation as error:
         raise BadSetting(
             f"The document {shown_key(error.key)} cannot be restored: {error.reason}. Nothing was written.",
@@ -461,7 +463,7 @@ def _put_documents(
         )
     refuse_exposure(data.catalog, table_copy(target, table.database, table.uuid))
     batch = data.previewing(table.table_id) if row.dry_run else data.writing(table.table_id, query)
-    fill_batch(batch, rows)
+    fill_batch(batch, rows, {key for key, _ in rows if data.get_pending(table.table_id, key) is None})
     if rows:
         provenance = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
         batch.commit(job=lambda catalog: [*provenance, *job.finish(row, catalog)])

@@ -36,6 +36,10 @@ class RoleChange(JobDocument, frozen=True, kw_only=True):
     resumed_source: str | None = None
     warnings: list[str] = []
 
+    @property
+    def is_resumable(self) -> bool:
+        return True
+
 
 ROLE_CHANGES: Final = Collection("role_changes", RoleChange)
 

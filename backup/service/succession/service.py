@@ -64,7 +64,6 @@ class SuccessionService:
             seconds=server.launcher.seconds,
             work=RoleChanger(backups, self.fence, self._rivals, writers).run,
             describe=describe_role_change,
-            is_resumable=True,
         )
         server.system_tables.add(
             job_table(queue, lambda change: parse_role_change(change, documents.now_ms()), failed="role change failed"),

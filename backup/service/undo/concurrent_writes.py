@@ -9,36 +9,19 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
+from rewinddb.backup.service.recent_writes import RecentEntries, RecentLog
 from rewinddb.model.effect import payload_row_changes
-from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
-from rewinddb.reql.context.data import RetainedLog
 from rewinddb.server.jobs.scratch import require_more_room
-
-READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
 _Written = tuple[RowText, RowHistory]
 """The first version of a row that was written, and its later history."""
 
 _DECODER: Final = msgspec.msgpack.Decoder(_Written)
-
-
-class LogReleased(RewindError):
-    """The server deleted log entries before the undo had read them."""
-
-
-class RecentLog(Protocol):
-    """The end of the leader's log (`server.data.replica.Replica`)."""
-
-    @property
-    def applied_index(self) -> int: ...
-    @property
-    def retained(self) -> RetainedLog: ...
-    def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
 
 
 class ConcurrentWrites:
@@ -49,8 +32,7 @@ class ConcurrentWrites:
 
     def __init__(self, log: RecentLog, log_index: int, file: Path) -> None:
         self.written_tables: set[int] = set()
-        self._log = log
-        self._log_index = log_index
+        self._recent = RecentEntries(log, log_index)
         self._file = file
         self._db: sqlite3.Connection | None = None
 
@@ -59,14 +41,8 @@ class ConcurrentWrites:
 
         `pending_keys` maps each table ID to the key after which rows remain to be undone. Raises LogReleased.
         """
-        log = self._log
-        while self._log_index < log.applied_index:
-            if log.retained.log_first_index() > self._log_index + 1:
-                raise LogReleased("The log was written faster than the undo could read it.")
-            self._add(log.retained.read_log(self._log_index + 1, log.applied_index, READ_BYTES), pending_keys)
-            if self._log_index < log.applied_index:
-                maybe_yield()
-        self._add([entry for entry in log.unapplied_entries() if entry[0] > self._log_index], pending_keys)
+        for entries in self._recent.read(maybe_yield):
+            self._add(entries, pending_keys)
 
     def extend(self, table_id: int, key: bytes, history: RowHistory) -> None:
         """Appends the writes to a row to its history."""
@@ -84,7 +60,7 @@ class ConcurrentWrites:
 
     def _add(self, entries: Iterable[tuple[int, bytes]], pending_keys: Mapping[int, bytes]) -> None:
         rows: dict[tuple[int, bytes], _Written] = {}
-        for log_index, payload in entries:
+        for _, payload in entries:
             for table_id, key, row in payload_row_changes(payload, pending_keys):
                 self.written_tables.add(table_id)
                 if key <= pending_keys[table_id]:
@@ -96,7 +72,6 @@ class ConcurrentWrites:
                 else:
                     written[1].append(row, LATEST)
                 rows[name] = written
-            self._log_index = log_index
         if rows:
             values, db = [(*name, msgspec.msgpack.encode(written)) for name, written in rows.items()], self._open()
             size = sum(len(written) for _, _, written in values)

@@ -177,6 +177,10 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     source: str | UnsetType = UNSET
 
     @property
+    def is_resumable(self) -> bool:
+        return True
+
+    @property
     def is_of_period(self) -> bool:
         """Whether it selects all writes to a table in a period, as only a proxied cluster's table allows."""
         return not (self.queries or self.user or self.address)

@@ -22,6 +22,7 @@ from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.service.recent_writes import LogReleased
 from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.job_space import require_room
@@ -30,7 +31,7 @@ from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiv
 from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.backup.service.table_successors import successors, uuids_named
 from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
-from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites, LogReleased
+from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
 from rewinddb.backup.service.undo.equivalent_restore import cheaper_undo_advice, equivalent_restore
 from rewinddb.backup.service.undo.findings import expired_tables, with_findings

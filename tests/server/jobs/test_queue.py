@@ -29,6 +29,10 @@ from tests.server.jobs.kit import LateLog
 JOBS = Collection("jobs", JobDocument)
 
 
+class ResumableJob(JobDocument, frozen=True, kw_only=True):
+    is_resumable = True
+
+
 def document(name, state=QUEUED, at_ms=0, **fields):
     return JobDocument(id=name, name=name, state=state, requested=Timestamp.at(at_ms), requested_by="admin", **fields)
 
@@ -44,12 +48,11 @@ class Server(LateLog):
 
     def restart(self):
         self.queue = JobQueue(
-            JOBS,
+            Collection(JOBS.name, ResumableJob) if self.is_resumable else JOBS,
             self.documents,
             seconds=self.seconds,
             work=self._work,
             describe=lambda job: LogEvent(job.state, f"{job.name} {job.state}", {}),
-            is_resumable=self.is_resumable,
             recover=self._work if self.recovers else None,
         )
 

@@ -1,0 +1,116 @@
+"""Prepares a restore that may write only the rows that differ (`row_rewrite`), and runs it if its worker agrees."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Iterator, Sequence
+
+from msgspec import UNSET
+
+from rewinddb.backup.recovery.queries.restore_jobs import PresentState, RewritePlan, TablesRead
+from rewinddb.backup.service.recent_writes import RecentEntries
+from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, restore_origin
+from rewinddb.backup.service.restore.reuse import MustCopy
+from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
+from rewinddb.backup.service.restore.row_rewrite import NeedsCopy, RewrittenTable, RowRewrite
+from rewinddb.backup.service.table_successors import successors
+from rewinddb.model.documents import replace
+from rewinddb.model.errors import RewindError
+from rewinddb.model.row_conditions import RowMatcher, describe_uncovered, parse_conditions
+from rewinddb.server.jobs.queue import Job
+
+
+class InPlace:
+    """Holds the present rows from before the worker starts. It must be closed."""
+
+    def __init__(self, ports: RestorePorts, job: Job[RestoreJob]) -> None:
+        data, catalog = ports.data, ports.data.catalog
+        self._ports = ports
+        self._job = job
+        self._view = data.view()
+        self.present = PresentState(
+            log_index=data.applied_index,
+            successors={
+                uuid: (table.table_id, catalog.name_of(table), table.primary_key)
+                for uuid, table in successors(catalog).items()
+            },
+            max_rows=data.transactions.limits.rows,
+            where=parse_conditions(job.row.where or ()),
+        )
+
+    def close(self) -> None:
+        self._view.close()
+
+    async def rewrite(
+        self,
+        row: RestoreJob,
+        plan: RewritePlan,
+        targets: Sequence[TableToRestore],
+        receiver: RowReceiver[TablesRead],
+        check_whole_tables: Callable[[], None],
+    ) -> RestoreJob:
+        """Continues from `row`, and returns the job's final row. Raises MustCopy."""
+        data, job, requested = self._ports.data, self._job, self._job.row
+        tables = dict(self._tables(plan, targets))
+
+        def check() -> None:
+            job.check_cancelled()
+            if not row.where:
+                check_whole_tables()
+            for table in tables.values():
+                if table.table_id not in data.catalog.tables:
+                    raise RewindError(f"Table {table.name} was dropped or replaced while the restore ran.")
+
+        if row.where and not row.query:
+            row = self._with_coverage(row, plan, targets, [table.name for table in tables.values()])
+        job.row = replace(row, phase="previewing" if row.dry_run else "writing the rows")
+        rewrite = RowRewrite(
+            data,
+            self._ports.fibers,
+            tables=tables,
+            view=self._view,
+            recent=RecentEntries(data, self.present.log_index),
+            take=receiver.next_chunk,
+            job=job,
+            query=restore_origin(row, targets),
+            check=check,
+        )
+        try:
+            return await receiver.write(rewrite.run)
+        except MustCopy:
+            job.row = requested
+            raise
+        except NeedsCopy as error:
+            job.row = requested
+            raise MustCopy({}, error.message) from error
+
+    def _tables(self, plan: RewritePlan, targets: Sequence[TableToRestore]) -> Iterator[tuple[int, RewrittenTable]]:
+        for source in (target.source for target in targets if target.source.table_id in plan.present_ids):
+            table_id, name, _ = self.present.successors[source.uuid]
+            matcher = RowMatcher(plan.conditions, str(source.name), name) if plan.conditions else None
+            if matcher is None or matcher.conditions:
+                yield source.table_id, RewrittenTable(table_id, name, str(source.name), matcher)
+
+    def _with_coverage(
+        self, row: RestoreJob, plan: RewritePlan, targets: Sequence[TableToRestore], names: Sequence[str]
+    ) -> RestoreJob:
+        """Says which tables the conditions of `where` reach."""
+        gone = [str(one.source.name) for one in targets if one.source.table_id not in plan.present_ids]
+        catalog, ids = self._ports.data.catalog, set(plan.present_ids.values())
+        in_databases = (one for one in catalog.tables.values() if catalog.database_name(one) in row.databases)
+        newer = sorted(catalog.name_of(one) for one in in_databases if one.table_id not in ids)
+        present = (self.present.successors[one.source.uuid][1] for one in targets if str(one.source.name) not in gone)
+        uncovered = sorted({*plan.uncovered, *(name for name in present if name not in names)})
+        notices = [f"{', '.join(newer)} did not exist at the target, and no row there is restored."] * bool(newer)
+        return replace(
+            row,
+            restored=[name for name in names if name not in uncovered],
+            uncovered=uncovered or UNSET,
+            warnings=[*(row.warnings or ()), *describe_uncovered(uncovered), *notices],
+            incomplete=[*(row.incomplete or ()), *map(_describe_dropped, gone)] or UNSET,
+        )
+
+
+def _describe_dropped(name: str) -> str:
+    undrop = shlex.join(["rewinddb", "undrop", *["--"] * name.startswith("-"), name])
+    return f"{name} has been dropped since the target. `{undrop}` brings it back. Then repeat the restore."
