@@ -81,6 +81,7 @@ JOBS: Final = {
     "rebuild_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "rebuild_all": "rewinddb.backup.service.time_travel.rebuild_jobs",
     "find_tables": "rewinddb.backup.service.erasure.past_tables",
+    "find_keys": "rewinddb.backup.service.erasure.key_versions",
     "count_versions": "rewinddb.backup.service.erasure.key_versions",
     "store_erasures": "rewinddb.backup.service.erasure.vault_jobs",
     "purge_vault": "rewinddb.backup.service.erasure.vault_jobs",

@@ -10,18 +10,20 @@ import click
 
 from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params, table_argument
-from rewinddb.cli.output import EXIT_CODES, Output, format_table, print_message
+from rewinddb.cli.options import client_options, pop_connection_params, table_argument, where_option
+from rewinddb.cli.output import EXIT_CODES, Output, format_left_rows, format_table, print_message
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
+from rewinddb.model.repair_selection import RepairSelection
 
 ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data directories that this cluster does not manage."
 
 
 @click.command("erase", cls=SectionedCommand, epilog=EXIT_CODES)
-@table_argument("table", "DB.TABLE")
+@table_argument("table", "DB[.TABLE]")
 @click.argument("keys", nargs=-1, metavar="[KEY]...")
+@where_option
 @click.option("--dropped", is_flag=True, help="Purge a whole table, or a database DB, after its drop. Takes no KEY.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be done.")
 @click.option("--keep-copies", is_flag=True, help="Leave the tables that restores and undos copied from this one.")
@@ -32,11 +34,16 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
     """Delete rows with all their earlier versions, for good.
 
     No query of the past, undo, branch or restore returns them afterwards. KEY is a primary key, as JSON or plain text.
+    In place of KEY, --where selects the rows of a table or of a whole database.
     """
+    if flags["where"] and (keys or flags["dropped"]):
+        raise click.UsageError("--where cannot be combined with KEY or --dropped.")
     if flags["dropped"] and keys:
         raise click.UsageError("--dropped erases all rows, so it takes no KEY.")
-    if not flags["dropped"] and not keys:
-        raise click.UsageError("Missing argument 'KEY'. To erase a whole table, drop it and give --dropped.")
+    if not (flags["dropped"] or keys or flags["where"]):
+        raise click.UsageError(
+            "Missing argument 'KEY', or --where. To erase a whole table, drop it and give --dropped."
+        )
     purge |= flags["dropped"]
     request: Row = {"table": table, "copies": not flags["keep_copies"]}
     output = Output(flags)
@@ -51,8 +58,8 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
             found = run(is_dry=True, keys=list(readings))
             return [count > 0 or at in found["erased_before"] for at, count in enumerate(found["versions"])]
 
-        what = {"dropped": True} if flags["dropped"] else {"keys": resolve_keys(keys, table, are_known)}
-        request |= {**what, "purge": purge}
+        selection = RepairSelection.from_arguments(keys=resolve_keys(keys, table, are_known), where=flags["where"])
+        request |= {**selection.as_fields(), "dropped": flags["dropped"], "purge": purge}
         if purge and not dry_run and not flags["yes"]:
             _confirm(run(is_dry=True), keys)
         row = run(dry_run)
@@ -62,7 +69,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
 
 
 def _confirm(preview: Row, keys: Sequence[str]) -> None:
-    print_message("\n".join([*preview["warnings"], *format_erasure(preview, keys)]))
+    print_message("\n".join([*preview["warnings"], *preview.get("incomplete", ()), *format_erasure(preview, keys)]))
     click.echo("Erase the rows and delete that history? [y/N] ", nl=False, err=True)
     answer = sys.stdin.readline()
     if not answer:
@@ -75,7 +82,7 @@ def _confirm(preview: Row, keys: Sequence[str]) -> None:
 def _cancellation_hint(row: Row) -> str:
     if row["dry_run"] or row["state"] == "queued":
         return "Nothing was erased."
-    return f"The rows {'are' if row['log_index'] else 'may be'} erased. The same command completes the job."
+    return f"The rows {'are' if row['log_index'] and 'where' not in row else 'may be'} erased. The same command completes the job."
 
 
 def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
@@ -93,6 +100,7 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
         role = " (a copy)" if table["is_copy"] else " (a source)" if table.get("is_source") else ""
         yield f"  {table['table']}{role}: {rows}"
     yield from (_format_key(row, at, key) for at, key in enumerate(keys) if versions or at in row["not_there"])
+    yield from format_left_rows(row)
     yield ""
     if row["purge"]:
         since = "" if row["lost_since"] is None else f" from {row['lost_since']} until now"

@@ -15,7 +15,7 @@ from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
 )
-from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, table_argument
+from rewinddb.cli.options import RECOVERY_TARGETS, client_options, pop_connection_params, table_argument, where_option
 from rewinddb.cli.output import (
     EXIT_CODES,
     EXIT_FAILED,
@@ -32,6 +32,7 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import RepairSelection
+from rewinddb.model.row_conditions import describe_uncovered
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
 
@@ -109,6 +110,7 @@ def _format_position(log_index: int, time: str | None) -> str:
 @click.option(
     "--to", "end", default="latest", type=TARGET, metavar="TARGET", help="The later state, in the same forms. [latest]"
 )
+@where_option
 @click.option("--keys", "max_keys", type=click.IntRange(0), default=20, help="Keys to list per table. [20]")
 @vault_options
 @client_options
@@ -116,7 +118,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
     """Count and list the rows that changed between two points in time, per table."""
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     with output.errors():
-        selection = RepairSelection.from_arguments(tables=names)
+        selection = RepairSelection.from_arguments(tables=names, where=flags["where"])
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
@@ -133,9 +135,18 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
 
             start, end = (parse_target_in_vault(opened.vault, text).absolute_text for text in (start, end))
             source = HistorySource(vault=opened.ref, now_ms=now_ms())
-            request = DiffTargets(source=source, first=start, second=end, names=list(names), page=DiffPage(0, max_keys))
+            request = DiffTargets(
+                source=source,
+                first=start,
+                second=end,
+                names=list(names),
+                page=DiffPage(0, max_keys),
+                where=selection.where or (),
+            )
             with output.progress_bar("comparing") as bar:
                 result = to_datum(diff_targets(request, ReportingPipe(RestoreProgressBar(bar))))
+        for warning in describe_uncovered(result.get("uncovered", ())):
+            output.warn(warning)
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK
         output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 
@@ -160,5 +171,5 @@ def _format_diff(result: Row) -> list[str]:
         older = plural(result["older_tables"], "other table")
         lines.append(f"changes in {older}, older than this server's log, cannot be compared: that needs a vault")
     elif not result["tables"]:
-        lines.append("no difference")
+        lines.append("no difference in the rows")
     return [*lines, RESTRICTED] if result.get("restricted") else lines

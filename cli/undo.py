@@ -18,7 +18,7 @@ from rewinddb.cli.click_classes import ANY_TABLE, PathArgument, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
 )
-from rewinddb.cli.options import client_options, pop_connection_params, same_server
+from rewinddb.cli.options import client_options, pop_connection_params, same_server, where_option
 from rewinddb.cli.output import EXIT_CODES, Output, terminal_width
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
@@ -45,6 +45,7 @@ from rewinddb.operating_system.publishing import publish_file
     help="Only writes to this table or database.",
 )
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
+@where_option
 @click.option(
     "--field",
     "only_fields",
@@ -98,7 +99,11 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         return format_equivalent_restore(announced[0])
 
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        if not queries and flags["by"] is flags["address"] is None and not (flags["tables"] and flags["since"]):
+        if (
+            not queries
+            and flags["by"] is flags["address"] is None
+            and not ((flags["tables"] or flags["where"]) and flags["since"])
+        ):
             raise BadSetting(
                 "Specify what to undo: a query ID, or --by or --address with --since.",
                 "`rewinddb writes` lists the queries.",
@@ -110,7 +115,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 f"give `--table {table}` with --by and --since.",
             )
         request |= RepairSelection.from_arguments(
-            queries=queries, user=flags["by"], address=flags["address"], tables=flags["tables"]
+            queries=queries, user=flags["by"], address=flags["address"], tables=flags["tables"], where=flags["where"]
         ).as_fields()
         if keys:
             request["keys"] = resolve_keys(keys, "the selected writes", partial(_were_written, client, request))

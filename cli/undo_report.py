@@ -14,7 +14,7 @@ from typing import Any, Final
 
 from rewinddb.cli.admin_client import Row
 from rewinddb.cli.options import same_server
-from rewinddb.cli.output import format_disk_estimate, format_table
+from rewinddb.cli.output import format_disk_estimate, format_left_rows, format_table
 from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
@@ -64,6 +64,7 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
     yield from wrap_prose(("", _format_counts(row)), width)
     yield from (f"    {table}: {_count(rows, 'row')}" for table, rows in sorted(row.get("changed_tables", {}).items()))
     yield from wrap_prose([*_format_omissions(row), *format_disk_estimate(row)], width)
+    yield from format_left_rows(row)
     if kept := row.get("kept"):
         yield _format_kept(kept, row["more_kept"])
     for field, rows in row.get("counters", {}).items():

@@ -3,7 +3,7 @@
     history          get([db, table, key])                           the versions of a document
                      get([db, table, key, {limit, local}])           the newest of them, newest first
     differences      get([from, to]), get([from, to, [names]])       what changed between two recovery targets
-                     get([from, to, {tables, rows, skip, limit}])    the same with the rows, page by page
+                     get([from, to, {tables, where, rows, ...}])     the same with the rows, page by page
     activity         get([from, to]), get([from, to, seconds])       writes and drops over time
                      get("revision")                                 changes when that has news
     writes           get([since, until]), get([since, until, {...}]) who wrote what, by query
@@ -253,12 +253,13 @@ def parse_diff_key(key: Any) -> DiffTargets:
                 "get([from, to, {tables: names, rows: true, skip: 0, limit: 100}])."
             )
     fields = RowParser("differences", options)
-    selection, has_rows = fields.selection("tables"), fields.flag("rows", default=False)
+    selection, has_rows = fields.selection("tables", "where"), fields.flag("rows", default=False)
     maximum = MAX_ROWS if has_rows else MAX_KEYS
     skip, limit = fields.number("skip", 0, 0, MAX_SKIP), fields.number("limit", maximum, 0, maximum)
     fields.end()
     names = list(map(str, selection.names or ()))
-    return DiffTargets(first=first, second=second, names=names, page=DiffPage(skip, limit, has_rows))
+    page = DiffPage(skip, limit, has_rows)
+    return DiffTargets(first=first, second=second, names=names, page=page, where=selection.where or ())
 
 
 def parse_activity_key(key: Any, now_ms: int) -> FindActivity:

@@ -20,6 +20,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.past_access import PastAccess
+from rewinddb.backup.recovery.reading.condition_check import check_conditions
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.row_versions import REPORTED_BYTES, TableFamily, VersionReader
@@ -41,6 +42,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.phased_progress import PhasedProgress
+from rewinddb.model.row_conditions import Condition, RowMatcher
 from rewinddb.model.selection import TableName
 from rewinddb.reql.context.historical_permissions import latest_successor
 
@@ -101,6 +103,7 @@ class DiffReport(Struct, frozen=True, kw_only=True, rename={"first": "from", "se
     tables: list[TableReport]
     older_tables: int
     not_in_step: list[GapReport] | UnsetType = UNSET
+    uncovered: list[str] | UnsetType = UNSET
     restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
 
 
@@ -177,6 +180,7 @@ class DiffResult:
         tables: the changed tables, sorted by their later name.
         older_tables: number of changed tables that predate the local log and cannot be compared.
         not_in_step: replication gaps; see `gap_report`.
+        uncovered: the tables whose rows have no field of the conditions.
     """
 
     first: LogWalk
@@ -184,6 +188,7 @@ class DiffResult:
     tables: tuple[TableDiff, ...]
     older_tables: int
     not_in_step: Sequence[GapReport]
+    uncovered: Sequence[str] = ()
 
     def report(self) -> DiffReport:
         return DiffReport(
@@ -192,6 +197,7 @@ class DiffResult:
             tables=[table.report() for table in self.tables],
             older_tables=self.older_tables,
             not_in_step=list(self.not_in_step) or UNSET,
+            uncovered=list(self.uncovered) or UNSET,
         )
 
 
@@ -221,9 +227,11 @@ def compare(
     scratch: Path | None = None,
     progress: Progress = lambda phase, done, total: None,
     access: PastAccess | None = None,
+    where: Sequence[Condition] = (),
 ) -> DiffResult:
     """Compares two targets. `names` selects tables or databases by their name at either target; () selects all.
 
+    With `where`, only rows count that meet a condition at one of the targets, and tables that it covers.
     `scratch` is the directory for temporary files, or None for the system's. Raises BadSetting if the second target
     precedes the first, NotFoundAtTarget, PastAccessDenied, or the errors of `plan_restore`.
     """
@@ -241,10 +249,23 @@ def compare(
     changed = [pair for pair in pairs if pair.old != pair.new or pair.new in written]
     span, diffs = source.span(end.log_index), {pair.family: pair.diff for pair in changed}
     families = {pair.family: TableFamily.of(pair.family, pair.new, end.log_index) for pair in changed if pair.new}
-    for row in VersionReader(span, families, start.log_index + 1, keep=_digest, scratch=scratch, progress=phases):
-        if (was := row.before) != (now := row.last()):
+    first_index, dropped = start.log_index + 1, diffs.keys() - families.keys()
+    matchers, uncovered = None, list[str]()
+    if where:
+        tables = {
+            one: [str(name) for name in (pair.diff.before, pair.diff.after) if name]
+            for pair in pairs
+            for one in pair[:2]
+            if one
+        }
+        checked = check_conditions(where, span, tables, first_index, scratch, lambda *_: None)
+        matchers, uncovered = checked.matchers(tables), checked.uncovered
+    keep = bytes if where else _digest
+    for row in VersionReader(span, families, first_index, keep=keep, scratch=scratch, progress=phases):
+        was, now = row.before, row.last()
+        if was != now and (matchers is None or any(map(matchers[abs(row.family)].matches, (was, now)))):
             diffs[row.family].add(row.key, INSERTED if was is None else DELETED if now is None else CHANGED, page)
-    for table_id, rows in _count_rows(source.span(start.log_index), diffs.keys() - families.keys(), scratch).items():
+    for table_id, rows in _count_rows(source.span(start.log_index), dropped, scratch, matchers).items():
         diffs[table_id].deleted = rows
     if page.rows and (keys := {key for diff in diffs.values() for key, _ in diff.keys}):
         listed = {number: family for number, family in families.items() if diffs[number].keys}
@@ -254,7 +275,7 @@ def compare(
     scan_ahead_for_gaps(end.replication_gaps, source.log, end.log_index, end.time_ms)
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
     times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
-    return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times))
+    return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times), uncovered)
 
 
 def _reporting(source: RestoreSource, report: Callable[[int, int], None]) -> RestoreSource:
@@ -317,8 +338,13 @@ def _digest(row: bytes) -> bytes:
     return blake2b(row, digest_size=DIGEST_BYTES).digest()
 
 
-def _count_rows(span: HistorySpan, table_ids: Collection[int], scratch: Path | None) -> Counter[int]:
-    """Returns the number of rows of each table at the end of a span."""
+def _count_rows(
+    span: HistorySpan, table_ids: Collection[int], scratch: Path | None, matchers: Mapping[int, RowMatcher] | None
+) -> Counter[int]:
+    """Returns the number of rows of each table at the end of a span, or of those that `matchers` select."""
+    if matchers is not None:
+        rows = VersionReader(span, table_ids, span.base.log_index + 1, unwritten=bool, scratch=scratch)
+        return Counter(row.family for row in rows if matchers[row.family].matches(row.last()))
     counts = Counter(
         {one.table_id: count_visible(span.rows, one) for one in span.base.tables if one.table_id in table_ids}
     )

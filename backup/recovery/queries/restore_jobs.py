@@ -529,6 +529,7 @@ class DiffTargets(SimpleHistoryRequest[DiffReport], tag="diff_targets", frozen=T
     second: str
     names: list[str] = []
     page: DiffPage = ALL_KEYS
+    where: tuple[Condition, ...] = ()
     viewer: Viewer | None = None
 
 
@@ -541,5 +542,6 @@ def diff_targets(request: DiffTargets, pipe: SimplePipe) -> DiffReport:
         with _explaining_unknown_tables(history.plan(first).image), suggesting_cheaper_way(SMALLER_DIFF):
             names = [parse_name(name) for name in request.names]
             access = PastAccess(request.viewer)
-            found = compare(history, first, second, names, request.page, source.make_scratch(), pipe.step, access)
+            scratch = source.make_scratch()
+            found = compare(history, first, second, names, request.page, scratch, pipe.step, access, request.where)
             return replace_fields(found.report(), restricted=bool(access.missing) or UNSET)

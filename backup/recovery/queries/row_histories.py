@@ -28,7 +28,9 @@ from rewinddb.backup.recovery.queries.undo_targets import (
     TargetsFound,
     UndoFilter,
     UndoTargets,
+    WrittenTable,
 )
+from rewinddb.backup.recovery.reading.condition_check import check_conditions
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
@@ -63,6 +65,7 @@ class ReadRowHistories(
     Attributes:
         scratch: the directory for chunks and sorted runs.
         successors: UUID of a current or replaced table -> ID of the current one.
+        present_names: the same for its name, if the filter has conditions.
         done: (table, key) of the last row that was already processed.
         archived_index: the first entry that any vault may have.
     """
@@ -70,6 +73,7 @@ class ReadRowHistories(
     filter: UndoFilter
     scratch: Path
     successors: dict[str, int] = {}
+    present_names: dict[str, str] = {}
     done: tuple[int, bytes] | None = None
     selection: WriteSelection = ALL_WRITES
     archived_index: int = sys.maxsize
@@ -91,10 +95,18 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     spans = _spans_from_first_target(spans, targets)
     with rejecting_malformed_effects():
         sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
-    pipe.send(replace(found, sole=sole or msgspec.UNSET))
-    first = next(iter(targets.positions)) // ENTRY_ROWS
+    first, span = next(iter(targets.positions)) // ENTRY_ROWS, dataclasses.replace(spans[0], last_index=last_index)
+    if request.filter.where:
+        names = {table_id: condition_names(table, request.present_names) for table_id, table in targets.tables.items()}
+        unwritten = {*request.present_names.values()} - {name for each in names.values() for name in each}
+        where = [one for one in request.filter.where if one.table not in unwritten]
+        with reporting_damaged_images():
+            found = replace(
+                found, checked=check_conditions(where, span, names, first, request.scratch, lambda *_: None)
+            )
+    pipe.send(replace(found, sole=sole if sole and not request.filter.where else msgspec.UNSET))
     rows = VersionReader(
-        dataclasses.replace(spans[0], last_index=last_index),
+        span,
         targets.replacements.families(targets.tables, request.successors),
         first,
         targets.touched,
@@ -107,6 +119,11 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     histories = ((row, _history(row, targets.units, request.selection)) for row in remaining)
     with rejecting_malformed_effects(), reporting_damaged_images():
         send_chunks(pipe, request.scratch, _chunks(histories))
+
+
+def condition_names(table: WrittenTable, present_names: Mapping[str, str]) -> tuple[str, str]:
+    """A condition may give a table its name at the time, or its present one."""
+    return str(table.name), present_names.get(table.uuid, str(table.name))
 
 
 def decode_history(row: bytes) -> RowHistory:

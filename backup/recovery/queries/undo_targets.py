@@ -25,6 +25,7 @@ from rewinddb.backup.recovery.queries.unselected_writes import (
     UnselectedSearch,
     UnselectedWrites,
 )
+from rewinddb.backup.recovery.reading.condition_check import CheckedConditions
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, overlaps
 from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, write_position
@@ -55,6 +56,7 @@ from rewinddb.model.origin import (
     displayed,
     first_entry_for_origins,
 )
+from rewinddb.model.row_conditions import Condition
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import SCHEMA
 from rewinddb.server.jobs.messages import Event
@@ -83,6 +85,7 @@ class UndoFilter:
         address, from_ms, to_ms: these also narrow the IDs in `names`.
         tables, keys: only writes to these tables or databases, and to these rows.
         table_uuids: the tables that have one of those names now, and those that they replaced.
+        where: selects among the rows. That is left to the readers of their histories.
         owner: the queries must belong to this user.
         atomic_rows: the most writes of atomic queries that may be selected. 0 treats them as ordinary writes.
     """
@@ -97,6 +100,7 @@ class UndoFilter:
     keys: frozenset[bytes] = frozenset()
     owner: str | None = None
     atomic_rows: int = 0
+    where: tuple[Condition, ...] = ()
 
     @property
     def first_index(self) -> int:
@@ -160,6 +164,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         older: the request that completes `before` from a vault.
         sole: see `sole_writes`.
         leftovers, more_leftovers: the first changes of the selected queries that are no writes to rows, and remain.
+        checked: the filter's conditions.
         written_keys: those of the filter's keys that a targeted write has.
     """
 
@@ -183,6 +188,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     leftovers: list[Leftover] = []
     more_leftovers: int = 0
     written_keys: frozenset[bytes] = frozenset()
+    checked: CheckedConditions | None = None
 
 
 @dataclass(slots=True)
@@ -403,7 +409,7 @@ class UndoTargets:
         tables, (database, _, table) = self._filter.tables, change.name.partition(".")
         names = TableName(database), TableName(database, table.partition(".")[0])
         is_named = uuid in self._filter.table_uuids or (change.what in OF_DATA and not tables.isdisjoint(names))
-        return not self._filter.keys and (not tables or is_named)
+        return not (self._filter.keys or self._filter.where) and (not tables or is_named)
 
     def _is_within(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> bool:
         """Whether writes that an ID covers have the filter's address and period. Records divided queries."""

@@ -14,7 +14,7 @@ from twisted.internet.defer import DeferredLock
 
 from rewinddb.backup.recovery.reading.history_source import HistorySource, SimpleHistoryRequest
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
-from rewinddb.backup.service.erasure.key_versions import CountVersions
+from rewinddb.backup.service.erasure.key_versions import CountVersions, KeyGroup
 from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, UnreadHistory, derived_index
 from rewinddb.backup.service.erasure.related_tables import Coverage, TableGraph
 from rewinddb.backup.service.erasure.request import ErasureJob
@@ -87,19 +87,19 @@ class Eraser:
 
     async def read_tables(self) -> PastTables:
         log_index = self._server.node.applied_index
-        found, errors = await self._read_history(FindTables(derived_index=derived_index(self._server.machine.catalog)))
+        found, errors = await self.read_history(FindTables(derived_index=derived_index(self._server.machine.catalog)))
         return PastTables([seen for tables in found for seen in tables], log_index, errors)
 
     async def count_versions(
         self, table_ids: Collection[int], keys: Collection[bytes], skips: Callable[[str], bool]
     ) -> tuple[dict[tuple[int, bytes], int], list[str]]:
         """Returns the versions by (table ID, key), and an error message for each source that cannot be read."""
-        request = CountVersions(table_ids=frozenset(table_ids), keys=frozenset(keys))
-        found, errors = await self._read_history(request, skips)
-        ascending = sorted((one for counts in found for one in counts), key=lambda one: one[2])
+        request = CountVersions(groups=[KeyGroup("", frozenset(table_ids), frozenset(keys))])
+        found, errors = await self.read_history(request, skips)
+        ascending = sorted((one for counted in found for one in counted.counts), key=lambda one: one[2])
         return {(table_id, key): count for table_id, key, count in ascending}, [one.message for one in errors]
 
-    async def _read_history(
+    async def read_history(
         self, request: SimpleHistoryRequest[T], skips: Callable[[str], bool] = lambda vault: False
     ) -> tuple[list[T], list[UnreadHistory]]:
         """Returns the result for each source of history, and those that cannot be read. `skips` gets a vault's name."""

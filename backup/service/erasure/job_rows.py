@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 from msgspec import UNSET
 from msgspec.structs import replace as replace_fields
 
-from rewinddb.backup.service.restore.request import RESTORES
+from rewinddb.backup.service.erasure.request import ERASURES
+from rewinddb.backup.service.restore.request import RESTORES, RefusedRow, RestoreJob
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -17,9 +19,13 @@ from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.keys import key_from_bytes, primary_key_bytes
 from rewinddb.model.provenance import TableRecord
+from rewinddb.model.row_conditions import Condition, MovedRow
 from rewinddb.server.jobs.queue import ACTIVE
 
 ERASED: Final = "(erased)"  # in place of a key or value
+
+JobT = TypeVar("JobT", UndoJob, RestoreJob)
+RowT = TypeVar("RowT", MovedRow, RefusedRow)
 
 
 def scrub_jobs(
@@ -62,6 +68,25 @@ def scrub_jobs(
     def scrub_samples(samples: Sequence[FieldSample]) -> list[FieldSample]:
         return [sample for sample in samples if not shows_erased(sample)]
 
+    def scrub_where(job: JobT, tables: Sequence[str]) -> JobT:
+        """Its values may be those of an erasure's own `where`, or erased keys."""
+
+        def scrubbed(text: str) -> str:
+            one = Condition.parse(text)
+            is_stand_in = any(key in keys for key in one.stand_in_keys() for _, _, keys in named if keys.digests)
+            has_key = any(is_erased(json.loads(reading), tables) for reading in one.readings)
+            return f"{one.subject}={ERASED}" if is_stand_in or has_key else text
+
+        if job.where and job.state not in ACTIVE:
+            job = replace(job, where=list(map(scrubbed, job.where)))
+        return replace(job, moved=without_erased(job.moved)) if job.moved else job
+
+    def without_erased(rows: Sequence[RowT]) -> list[RowT]:
+        return [row for row in rows if not is_erased(row.key, [row.table])]
+
+    for erasure in ERASURES.all(catalog).values():
+        if erasure.moved and (moved := without_erased(erasure.moved)) != erasure.moved:
+            yield ERASURES.put(catalog, erasure.id, replace(erasure, moved=moved))
     for undo in UNDOS.all(catalog).values():
         new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
         new = replace(new, written_values=[one for one in undo.written_values if not erased_in([one.table])])
@@ -75,16 +100,19 @@ def scrub_jobs(
                 new = replace(new, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
             if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):
                 new = _without_texts(new)
-        if new != undo:
+        if (new := scrub_where(new, undo.tables)) != undo:
             yield UNDOS.put(catalog, undo.id, new)
     for restore in RESTORES.all(catalog).values():
+        scrubbed = scrub_where(restore, [*restore.databases, *restore.tables, *restore.restored])
+        if restore.refused:
+            scrubbed = replace(scrubbed, refused=without_erased(restore.refused))
         if restore.keys and restore.state not in ACTIVE:
             tables = [*restore.tables, *restore.restored, *restore.renames.values()] if restore.tables else []
-            scrubbed = replace(restore, keys=scrub_keys(restore.keys, tables))
+            scrubbed = replace(scrubbed, keys=scrub_keys(restore.keys, tables))
             if restore.not_there:
                 scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, tables))
-            if scrubbed != restore:
-                yield RESTORES.put(catalog, restore.id, scrubbed)
+        if scrubbed != restore:
+            yield RESTORES.put(catalog, restore.id, scrubbed)
 
 
 def _without_texts(undo: UndoJob) -> UndoJob:

@@ -1,41 +1,156 @@
-"""Counts the versions that some keys have in the history, in a worker, so that a mistyped key shows."""
+"""The searches of an erasure in the history, which run in a worker.
+
+`FindKeys` finds the rows that conditions select. `CountVersions` counts the versions of keys, so that a mistyped key
+shows, and finds those that have belonged to somebody else too.
+"""
 
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator
+from functools import partial
 from hashlib import blake2b
 from itertools import chain
+from typing import Final
 
+from msgspec import Struct
+
+from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
+from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.row_versions import VersionReader
+from rewinddb.backup.recovery.reading.row_writes import row_writes
+from rewinddb.backup.recovery.reading.sources import HistorySpan
+from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.model.documents import replace
+from rewinddb.model.row_conditions import Condition, Ownership, RowMatcher
 from rewinddb.server.jobs.pipe import SimplePipe
 
+DIGEST_BYTES: Final = 16
+REPORTED_ROWS: Final = 50_000
+SAMPLED_ROWS: Final = 1000  # of each table, which show whether it has a condition's field
 
-class CountVersions(
-    SimpleHistoryRequest[list[tuple[int, bytes, int]]], tag="count_versions", frozen=True, kw_only=True
-):
-    """Returns (table ID, key, versions) where there are any. A deletion is no version, and erased ones are not seen."""
 
+class KeyGroup(Struct, frozen=True):
+    """Keys of the table `name`, and the IDs of the tables in which it or a copy has had rows."""
+
+    name: str
     table_ids: frozenset[int]
-    keys: frozenset[bytes]
+    keys: frozenset[bytes] = frozenset()
 
 
-def count_versions(request: CountVersions, pipe: SimplePipe) -> list[tuple[int, bytes, int]]:
+class FoundKeys(Struct, frozen=True, kw_only=True):
+    """The result of `FindKeys`.
+
+    Attributes:
+        keys: by the name of their group.
+        seen: the conditions that some version has met, with the reading.
+        has_field: by the name of each group with rows, whether those have the field of a condition.
+        has_present: whether the history leads up to the present from a state with all tables.
+    """
+
+    keys: dict[str, set[bytes]]
+    seen: set[tuple[Condition, str]]
+    has_field: dict[str, bool]
+    has_present: bool
+
+
+class FindKeys(SimpleHistoryRequest[FoundKeys], tag="find_keys", frozen=True, kw_only=True):
+    """Finds the keys of which some version meets a condition."""
+
+    groups: list[KeyGroup]
+    conditions: tuple[Condition, ...]
+
+
+class KeyFinder:
+    """Collects a `FoundKeys` from versions of rows."""
+
+    def __init__(self, request: FindKeys) -> None:
+        self.found = FoundKeys(
+            keys={one.name: set() for one in request.groups}, seen=set(), has_field={}, has_present=True
+        )
+        self.matchers: dict[int, list[tuple[str, RowMatcher]]] = {}
+        self._sampled: Counter[int] = Counter()
+        for group in request.groups:
+            matcher = RowMatcher(request.conditions, group.name)
+            for table_id in group.table_ids:
+                self.matchers.setdefault(table_id, []).append((group.name, matcher))
+
+    def add(self, table_id: int, key: bytes, row: bytes) -> None:
+        found = self.found
+        for name, matcher in self.matchers[table_id]:
+            if matcher.may_match(row) and (matches := matcher.matches(row)):
+                found.keys[name].add(key)
+                found.seen.update(matches)
+                found.has_field[name] = True
+            elif not found.has_field.get(name) and self._sampled[table_id] < SAMPLED_ROWS:
+                self._sampled[table_id] += 1
+                found.has_field[name] = matcher.has_field(row)
+
+
+def find_keys(request: FindKeys, pipe: SimplePipe) -> FoundKeys:
+    history, finder = request.source.open(), KeyFinder(request)
+    with rejecting_malformed_effects():
+        versions = (one for span in _all_spans(history) for one in _versions(span, frozenset(finder.matchers)))
+        for count, version in enumerate(versions):
+            finder.add(*version)
+            if not count % REPORTED_ROWS:
+                pipe.step("rows", count, 0)
+    last = history.spans()[-1:]
+    has_present = bool(last) and last[0].base.knows_tables and last[0].last_index >= history.log.ranges.last
+    return replace(finder.found, has_present=has_present)
+
+
+def _versions(span: HistorySpan, table_ids: frozenset[int]) -> Iterator[tuple[int, bytes, bytes]]:
+    """Their order does not matter, so they need not be sorted as a `VersionReader` would."""
+    for image in span.base.tables:
+        if image.table_id in table_ids:
+            yield from ((image.table_id, key, row) for key, row in span.rows.scan(image))
+    if span.last_index > span.base.log_index:
+        writes = row_writes(span.entries(rows_of(table_ids)), table_ids)
+        yield from ((write.table_id, write.key, write.row) for write in writes if write.row is not None)
+
+
+class CountedVersions(Struct, frozen=True):
+    """`counts` has (table ID, key, versions) where there are any, and `of_others` (table ID, key)."""
+
+    counts: list[tuple[int, bytes, int]]
+    of_others: set[tuple[int, bytes]]
+
+
+class CountVersions(SimpleHistoryRequest[CountedVersions], tag="count_versions", frozen=True, kw_only=True):
+    """A deletion is no version, and erased ones are not seen. `conditions` decide which rows are somebody else's."""
+
+    groups: list[KeyGroup]
+    conditions: tuple[Condition, ...] = ()
+
+
+def count_versions(request: CountVersions, pipe: SimplePipe) -> CountedVersions:
     history, scratch = request.source.open(), request.source.make_scratch()
     counts: Counter[tuple[int, bytes]] = Counter()
+    of_others: set[tuple[int, bytes]] = set()
     last: dict[tuple[int, bytes], bytes | None] = {}
-    partial = (one for one in history.backups if not one.is_whole_server)
-    for span in (*history.spans(), *map(history.span_of, partial)):
-        first = span.base.log_index + 1
-        for row in VersionReader(
-            span, request.table_ids, first, request.keys, keep=_hash, scratch=scratch, progress=pipe.step
-        ):
-            if span.base.is_whole_server or not counts[row[:2]]:
+    for span in _all_spans(history):
+        for group in request.groups:
+            keep, first = partial(_summary, RowMatcher(request.conditions, group.name)), span.base.log_index + 1
+            for row in VersionReader(
+                span, group.table_ids, first, group.keys, keep=keep, scratch=scratch, progress=pipe.step
+            ):
+                is_counted = span.base.is_whole_server or not counts[row[:2]]
                 for version in chain([row.before] if row.before else (), (write.row for write in row.writes)):
-                    counts[row[:2]] += version not in (None, last.get(row[:2]))
-                    last[row[:2]] = version
-    return [(table_id, key, count) for (table_id, key), count in counts.items() if count]
+                    if version is not None and len(version) > DIGEST_BYTES:
+                        of_others.add(row[:2])
+                    if is_counted:
+                        counts[row[:2]] += version not in (None, last.get(row[:2]))
+                        last[row[:2]] = version
+    return CountedVersions([(table_id, key, count) for (table_id, key), count in counts.items() if count], of_others)
 
 
-def _hash(row: bytes) -> bytes:
-    return blake2b(row, digest_size=16).digest()
+def _all_spans(history: History) -> list[HistorySpan]:
+    return [*history.spans(), *(history.span_of(one) for one in history.backups if not one.is_whole_server)]
+
+
+def _summary(matcher: RowMatcher, row: bytes) -> bytes:
+    """A digest, with one more byte if the row is somebody else's."""
+    is_of_other = bool(matcher.conditions) and matcher.ownership(row) is Ownership.OTHER
+    return blake2b(row, digest_size=DIGEST_BYTES).digest() + b"!" * is_of_other

@@ -125,6 +125,28 @@ class Findings:
                 yield f"{latest.name} before it was restored {why}, and keeps the past of its rows."
 
 
+def joined_reports(job: ErasureJob, reports: Sequence[ErasureJob]) -> ErasureJob:
+    """Adds up the descriptions of several tables and parts, without what they say about each key.
+
+    A copy in the same database is reported both by itself and with its original, and counts once.
+    """
+    totals: dict[tuple[str, str], ErasedTable] = {}
+    for report in reports:
+        for table in report.tables:
+            old = totals.get((report.table, table.table))
+            rows, versions = (old.rows, old.versions) if old else (0, 0)
+            totals[report.table, table.table] = replace(
+                table, rows=rows + table.rows, versions=versions + table.versions
+            )
+    tables = {one.table: one for one in sorted(totals.values(), key=lambda one: (one.rows, one.versions))}
+    return replace(
+        job,
+        rows=sum(one.rows for one in tables.values()),
+        tables=[tables[name] for name in sorted(tables)],
+        warnings=sorted({warning for report in reports for warning in report.warnings}),
+    )
+
+
 def _describe_unknown(job: ErasureJob, positions: Sequence[int]) -> Iterator[str]:
     """The row must not hold keys, so this names their positions, counting from 1."""
     if positions:

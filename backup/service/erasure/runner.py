@@ -13,8 +13,10 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
+from itertools import chain, product
 from typing import Final
+
+from msgspec import UNSET
 
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure import remains
@@ -25,8 +27,9 @@ from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
 from rewinddb.backup.service.erasure.past_tables import PastTables
 from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
 from rewinddb.backup.service.erasure.related_tables import Coverage, Relation, TableGraph
-from rewinddb.backup.service.erasure.report import Findings
+from rewinddb.backup.service.erasure.report import Findings, joined_reports
 from rewinddb.backup.service.erasure.request import ERASURES, ErasureJob, Remainder
+from rewinddb.backup.service.erasure.selected_rows import NamedKeys, SelectedRows
 from rewinddb.backup.service.erasure.vault_jobs import FindOtherClusters, OtherCluster
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.archiving.writers import ServerJob
@@ -35,8 +38,10 @@ from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.phased_progress import PhasedProgress
+from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
@@ -61,10 +66,10 @@ class _CountedVersions:
 
 
 class ErasureRunner:
-    """`keys` has the keys of the jobs that have not started, by job ID."""
+    """`selections` has those of the jobs that have not started, by job ID."""
 
     def __init__(self, server: ServerContext, backups: BackupService, eraser: Eraser, member: MemberErasures) -> None:
-        self.keys: dict[str, list[bytes]] = {}
+        self.selections: dict[str, RepairSelection] = {}
         self.delivery = ListDelivery(backups)
         self.purges = PurgeRunner(server, backups, eraser, member)
         self._server = server
@@ -72,14 +77,19 @@ class ErasureRunner:
         self._backups = backups
         self._eraser = eraser
         self._member = member
+        self._new_secret = secrets.token_hex(SECRET_BYTES)  # for the first erasure of the cluster
         self._others: dict[str, list[OtherCluster]] = {}  # by vault ID, as the running job has found them
 
     async def run(self, job: Job[ErasureJob]) -> ErasureJob:
-        keys = self.keys.pop(job.id, None)
-        if keys is None:
+        selection = self.selections.pop(job.id, None)
+        if selection is None:
             raise RewindError(KEYS_LOST, "Run it again.")
         backups, row = self._backups, job.row
         job.row = replace(row, phase="finding the tables")
+        if selection.where and self._proxied():
+            raise RewindError(
+                "`where` is not available on a proxy of another cluster.", "Erase the rows by their keys."
+            )
         if backups.replicated is not None:
             await backups.replicated.catch_up(job, row.table)
         past = await job.wait_for(self._eraser.read_tables())
@@ -90,7 +100,13 @@ class ErasureRunner:
                 await job.wait_for(backups.tasks.refresh_listing(vault), keeps_running=True)
                 unread += await job.wait_for(self._find_other_clusters(vault))
         counted = _CountedVersions()
-        covered, _ = await self._preview(job, past, keys, counted, past.is_unread)
+        parts: list[NamedKeys] = [{row.table: list(map(primary_key_bytes, selection.keys or ()))}]
+        if selected := selection.where and SelectedRows(self._server, self._eraser, selection.where):
+            catalog = self._server.replica.catalog
+            parts = await selected.find(job, TableGraph(past.records(catalog), catalog), past.is_unread)
+            counted.versions, unread = selected.versions, [*unread, *selected.errors]
+        covered, _ = await self._preview(job, past, parts, counted, past.is_unread)
+        job.row = selected.describe(job.row) if selected else job.row
         if row.purge:
             await self._wait_for_first_reports(job)
             obstacles = remains.obstacles_to_dropped(chain(*self._others.values())) if row.dropped else ()
@@ -101,13 +117,12 @@ class ErasureRunner:
             return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
         job.row = replace(job.row, phase="waiting for restores and undos")
         async with self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled):
-            _, named = await self._preview(job, past, keys, counted, lambda vault: True)  # they may have made copies
+            _, named = await self._preview(job, past, parts, counted, lambda vault: True)  # they may have made copies
             if row.purge:
                 self._check_purge([])
             job.check_cancelled()
-            await self._delete_at_source(job, past, keys)
-            query = WritingQuery(row.requested_by, row.requested_from, f"erase {_subject(row)}")
-            log_index = await self._eraser.commit(past, partial(self._plan, row, keys, named), query, job)
+            await self._delete_at_source(job, past, parts[0])
+            log_index = await self._commit(job, past, parts, named, selected or None)
         job.row = replace(job.row, log_index=log_index, phase="checking vaults and members")
         try:
             await self._check(job, log_index, unread)
@@ -118,7 +133,30 @@ class ErasureRunner:
             raise
         return replace(job.row, phase=None)
 
-    async def _delete_at_source(self, job: Job[ErasureJob], past: PastTables, keys: Sequence[bytes]) -> None:
+    async def _commit(
+        self,
+        job: Job[ErasureJob],
+        past: PastTables,
+        parts: Sequence[NamedKeys],
+        named: Collection[int],
+        selected: SelectedRows | None,
+    ) -> int:
+        """Erases each part in one entry, and returns the log index of the last."""
+
+        def plan(keys: NamedKeys, graph: TableGraph) -> list[PlannedErasure]:
+            return self._plan(job.row, keys if selected is None else selected.without_moved(keys), named, graph)
+
+        job.row = job.row if selected is None else selected.describe(job.row)
+        query = WritingQuery(job.row.requested_by, job.row.requested_from, f"erase {_subject(job.row)}")
+        for keys in parts:
+            log_index = await self._eraser.commit(past, partial(plan, keys), query, job)
+        if selected is not None:
+            late = await self._server.fibers.run_task(partial(selected.describe_late_rows, log_index))
+            row = selected.describe(job.row)
+            job.row = replace(row, incomplete=[*(row.incomplete or ()), *late] or UNSET)
+        return log_index
+
+    async def _delete_at_source(self, job: Job[ErasureJob], past: PastTables, keys: NamedKeys) -> None:
         """Replicas are read-only, so their rows must be gone before the entry that erases their past."""
         replicated, proxied, data = self._backups.replicated, self._proxied(), self._server.replica
         if replicated is None or not proxied:
@@ -156,31 +194,31 @@ class ErasureRunner:
             return [f"The other clusters in vault {vault.name} cannot be listed: {error.message}"]
         return []
 
-    def _cover(self, row: ErasureJob, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
+    def _cover(self, row: ErasureJob, name: str, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
         earlier = next(iter(self._documents.all(ERASURE_LIST).values()), None)
-        secret = secrets.token_hex(SECRET_BYTES) if earlier is None else earlier.keys.secret  # one hash per row
+        secret = self._new_secret if earlier is None else earlier.keys.secret  # one hash per row
         digests = KeyDigests.of(secret, keys)
-        return graph.cover_dropped(row.table, digests) if row.dropped else graph.cover(row.table, digests, row.copies)
+        return graph.cover_dropped(name, digests) if row.dropped else graph.cover(name, digests, row.copies)
 
     def _plan(
-        self, row: ErasureJob, keys: Sequence[bytes], named: Collection[int], graph: TableGraph
+        self, row: ErasureJob, keys: NamedKeys, named: Collection[int], graph: TableGraph
     ) -> list[PlannedErasure]:
         """Of the undecided tables, the list has only the `named` ones, since they may be all tables."""
         planned = []
-        for coverage in self._cover(row, keys, graph):
-            own_keys = sorted({key for key in keys if key in coverage.keys})
+        for name, coverage in ((name, one) for name in keys for one in self._cover(row, name, keys[name], graph)):
+            own_keys = sorted({key for key in keys[name] if key in coverage.keys})
             rows = [(table_id, key) for table_id in sorted(graph.live & coverage.covered.keys()) for key in own_keys]
             spared = {one: why for one, why in coverage.spared.items() if why is not Relation.UNDECIDED or one in named}
             listed = Coverage(coverage.keys, coverage.primary_key, coverage.covered, spared)
             hashes = {table_id: {key_hash(table_id, key) for key in own_keys} for table_id in coverage.covered}
-            planned.append(PlannedErasure(secrets.token_hex(8), row.table, listed, not row.copies, rows, hashes))
+            planned.append(PlannedErasure(secrets.token_hex(8), name, listed, not row.copies, rows, hashes))
         return planned
 
     async def _preview(
         self,
         job: Job[ErasureJob],
         past: PastTables,
-        keys: Sequence[bytes],
+        parts: Sequence[NamedKeys],
         counted: _CountedVersions,
         skips: Callable[[str], bool],
     ) -> tuple[set[int], set[int]]:
@@ -190,20 +228,26 @@ class ErasureRunner:
         """
         row, data = job.row, self._server.replica
         graph = TableGraph(past.records(data.catalog), data.catalog)
-        planned = self._cover(row, keys, graph)
-        covered = {table_id for coverage in planned for table_id in coverage.covered}
-        for reason in filter(None, map(data.admission.read_only.get, covered - self._proxied().keys())):
-            raise RewindError(reason)
-        searched = covered.union(*(coverage.spared for coverage in planned))
-        if keys and (new := searched - counted.table_ids):
-            job.row = replace(row, phase="counting the versions")
-            versions, errors = await job.wait_for(self._eraser.count_versions(new, keys, skips))
-            counted.table_ids |= new
-            counted.versions |= versions
-            counted.errors += errors
-        current = await self._server.fibers.run_task(lambda: set(self._current_rows(searched, keys)))
-        findings = Findings(graph, planned, keys, counted.versions, current)
-        row = findings.describe(row, ErasureList(self._documents.all(ERASURE_LIST).values()))
+        earlier = ErasureList(self._documents.all(ERASURE_LIST).values())
+        covered, named, reports = set[int](), set[int](), list[ErasureJob]()
+        for name, keys in (item for part in parts for item in part.items()):
+            planned = self._cover(row, name, keys, graph)
+            covered.update(*(coverage.covered for coverage in planned))
+            for reason in filter(None, map(data.admission.read_only.get, covered - self._proxied().keys())):
+                raise RewindError(reason)
+            searched = set[int]().union(*(chain(coverage.covered, coverage.spared) for coverage in planned))
+            if keys and not row.where and (new := searched - counted.table_ids):
+                job.row = replace(row, phase="counting the versions")
+                versions, errors = await job.wait_for(self._eraser.count_versions(new, keys, skips))
+                counted.table_ids |= new
+                counted.versions |= versions
+                counted.errors += errors
+            current = await self._server.fibers.run_task(partial(set, self._current_rows(searched, keys)))
+            known = {one: counted.versions[one] for one in product(searched, keys) if one in counted.versions}
+            findings = Findings(graph, planned, keys, known, current)
+            named.update(findings.spared())
+            reports.append(findings.describe(replace(row, table=name), earlier))
+        row = joined_reports(row, reports) if row.where else reports[0]
         vaults = self._documents.all(VAULTS).values()
         others = [
             one
@@ -224,7 +268,7 @@ class ErasureRunner:
             remains=[*(others + deleted if row.purge else self._remains()), *self._remains_at_source(covered)],
             lost_since=self._oldest_time(None if window is None else window.since_ms) if row.purge else None,
         )
-        return covered, set(findings.spared())
+        return covered, named
 
     def _current_rows(self, table_ids: Collection[int], keys: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
         """Runs in a fiber."""
@@ -379,12 +423,12 @@ class ErasureRunner:
             if (status := self._server.cluster.status_of(member_id)) and status.storage:
                 yield name, status.storage
 
-    def forget_keys(self) -> None:
-        """Drops the keys of jobs that were cancelled before they started, or that another leader has ended."""
-        jobs = self._documents.all(ERASURES) if self.keys else {}
+    def forget_selections(self) -> None:
+        """Drops the selections of jobs that were cancelled before they started, or that another leader has ended."""
+        jobs = self._documents.all(ERASURES) if self.selections else {}
         if not self._server.replica.catalog_lock.is_locked:  # otherwise a job may be on its way into the catalog
-            for job_id in [job_id for job_id in self.keys if job_id not in jobs or jobs[job_id].finished]:
-                del self.keys[job_id]
+            for job_id in [job_id for job_id in self.selections if job_id not in jobs or jobs[job_id].finished]:
+                del self.selections[job_id]
 
 
 def _shortage(server: str, state: MemberState, own_bytes: int) -> str:

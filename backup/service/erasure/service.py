@@ -37,14 +37,14 @@ class ErasureService:
         listed = SystemTable(
             ERASURE_LIST.name, lambda env, _: env.data.catalog.documents(ERASURE_LIST.name).values(), admin_only=True
         )
-        server.system_tables.add(erasures_table(queue, runner.keys), listed)
+        server.system_tables.add(erasures_table(queue, runner.selections), listed)
         backups.issue_sources.append(runner.delivery.issues)
 
     def tick(self) -> None:
         self.member.tick()
         self._runner.delivery.tick()
         self._runner.purges.tick()
-        self._runner.forget_keys()
+        self._runner.forget_selections()
 
     async def inherit(self, erasures: Sequence[Erasure]) -> None:
         """Applies the erasures of a branch's server to the branch, and to its own branches. Raises RewindError."""

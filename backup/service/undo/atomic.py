@@ -88,7 +88,7 @@ class AtomicUndo(RowUndo):
         job, batch = self._job.row, UndoBatch(self._job.row)
         rows: list[tuple[UndoneTable, bytes, bytes | None]] = []
         histories: list[RowHistory] = []
-        incomplete: set[str] = set()
+        incomplete, unselected = set[str](), set[str]()
         for chunk in chunks:
             table = self._table_of(chunk, batch, len(chunk.keys))
             for key, encoded in zip(chunk.keys, chunk.rows, strict=True):
@@ -96,9 +96,15 @@ class AtomicUndo(RowUndo):
                     incomplete |= units_of(decode_history(encoded))
                 else:
                     now = data.get_pending(table.live.table_id, key)
-                    rows.append((table, key, now))
-                    histories.append(self._history(table, key, encoded, now))
+                    history = self._history(table, key, encoded, now)
+                    if self._selects(batch, chunk.table_id, table, key, history):
+                        rows.append((table, key, now))
+                        histories.append(history)
+                    else:
+                        unselected |= units_of(history)
                 self._fibers.maybe_yield()
+        divided = unselected & set[str]().union(*map(units_of, histories))
+        incomplete |= divided
         refuse = partial(self._find_violations, rows, batch)
         results, kept = undo_units(
             histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse, self._fields
@@ -114,7 +120,9 @@ class AtomicUndo(RowUndo):
             self._fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
         self._check()
-        self._job.row = replace(self._job.row, kept=listed, more_kept=len(kept) - len(listed))
+        self._job.row = replace(
+            self._job.row, kept=listed, more_kept=len(kept) - len(listed), divided_queries=len(divided) or UNSET
+        )
         batch.done = max(job.done or (0, ""), (chunks[-1].table_id, chunks[-1].keys[-1].hex()))
         return batch
 

@@ -18,6 +18,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.formatting import plural
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.row_conditions import describe_uncovered
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.reql.context.permissions import ADMIN
 
@@ -40,6 +41,7 @@ def with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_s
         table_ids=sorted(found.tables),
         not_written=[at for at, key in enumerate(row.keys) if primary_key_bytes(key) not in found.written_keys]
         or UNSET,
+        uncovered=(found.checked.uncovered if found.checked else None) or UNSET,
         writes_before=found.before,
         writes_after=found.after,
         unknown_origin=unknown or UNSET,
@@ -74,6 +76,7 @@ def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[s
     for name in found.divided:
         yield f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
     yield from sorted(set(_renaming_warnings(found.tables.values(), catalog))) if row.into is None else ()
+    yield from describe_uncovered(found.checked.uncovered if found.checked else ())
     if found.is_widened:
         yield WIDENED_WARNING
     yield from _expiry_warnings(row, found, catalog)

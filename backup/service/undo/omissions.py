@@ -11,6 +11,7 @@ from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.model.documents import replace
 from rewinddb.model.field_selection import FieldSelection
 from rewinddb.model.formatting import plural
+from rewinddb.model.row_conditions import describe_moved
 
 
 def with_omissions(job: UndoJob, resolving: Set[str], selection: FieldSelection) -> UndoJob:
@@ -32,6 +33,12 @@ def _omissions(job: UndoJob, selection: FieldSelection) -> Iterator[str]:
         yield (
             f"The undo skips {plural(rows, 'row', grouped=True)} of {table}, which was dropped or replaced by a table "
             f"with another primary key. `{undrop}` brings it back. Then repeat the undo."
+        )
+    yield from describe_moved(job.moved_rows or 0, "rewinddb undo ... --table DB.TABLE --key KEY")
+    if job.divided_queries:
+        yield (
+            f"{plural(job.divided_queries, 'atomic query', 'atomic queries')} also wrote rows that `where` does not "
+            "select, and cannot be reverted in part. Repeat the undo with `--no-atomic` to revert the selected rows."
         )
     yield from map(_unmatched, sorted(selection.only))
     for field in sorted(selection.ignore):

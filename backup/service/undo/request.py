@@ -25,6 +25,7 @@ from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.provenance import TABLE_RECORDS
+from rewinddb.model.row_conditions import MovedRow, parse_conditions
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
 from rewinddb.model.users import HISTORY, current_grants
@@ -116,6 +117,8 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
         counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
+        where, moved, moved_rows, uncovered: as for a restore.
+        divided_queries: the `kept` queries that also wrote rows which `where` does not select.
         holds_rows: whether the rows of atomic queries before `done` are still to be undone.
         done: (table ID, key in hex) of the last row processed.
         source: the URL of the proxied cluster, once an undo `is_of_period` has been accepted for it.
@@ -171,6 +174,11 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     conflicts: list[FieldSample] = []
     counters: dict[str, int] | UnsetType = UNSET
     warnings: list[str] = []
+    where: list[str] | UnsetType = UNSET
+    moved: list[MovedRow] | UnsetType = UNSET
+    moved_rows: int | UnsetType = UNSET
+    uncovered: list[str] | UnsetType = UNSET
+    divided_queries: int | UnsetType = UNSET
     holds_rows: bool | UnsetType = UNSET
     done: tuple[int, str] | None = None
     reverted: str | UnsetType = UNSET
@@ -183,7 +191,7 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     @property
     def is_of_period(self) -> bool:
         """Whether it selects all writes to a table in a period, as only a proxied cluster's table allows."""
-        return not (self.queries or self.user or self.address)
+        return not (self.queries or self.where or self.user or self.address)
 
     @property
     def field_selection(self) -> FieldSelection:
@@ -233,14 +241,14 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
 def _redact(job: UndoJob, env: Env) -> UndoJob:
     """Removes `reverted`, and the values from tables that the user can no longer read."""
     job = replace(job, reverted=UNSET)
-    if env.permissions is None or not (job.conflicts or job.returned or job.written_values):
+    if env.permissions is None or not (job.moved or job.conflicts or job.returned or job.written_values):
         return job
     # Samples are row data, and the job's row outlasts a revoked permission.
     catalog, grants = env.data.catalog, current_grants(env.data.catalog, env.user)
     written = (catalog.tables.get(one) or TABLE_RECORDS.get(catalog, str(one)) for one in job.table_ids or ())
     uuids = {latest_successor(catalog, table.uuid) for table in written if table is not None}
 
-    def may_read(sample: FieldSample | WrittenValue) -> bool:
+    def may_read(sample: FieldSample | WrittenValue | MovedRow) -> bool:
         table = find_table(catalog, TableName(*sample.table.split(".", 1)))
         if table is None or (job.table_ids and table.uuid not in uuids):  # a grant on a namesake opens nothing
             return False
@@ -249,6 +257,7 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
     return replace(
         job,
         conflicts=list(filter(may_read, job.conflicts)),
+        moved=list(filter(may_read, job.moved or ())) or UNSET,
         returned=list(filter(may_read, job.returned)),
         written_values=list(filter(may_read, job.written_values)),
     )
@@ -259,17 +268,17 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     fields = RowParser(UNDOS.name, row)
     fields.any("id")
     is_atomic = fields.flag("atomic", default=False)
-    selected = fields.selection("queries", "user", "address", "tables", "keys", max_keys=MAX_KEYS)
+    selected = fields.selection("queries", "user", "address", "tables", "keys", "where", max_keys=MAX_KEYS)
     queries, tables = (list(map(str, names or ())) for names in (selected.queries, selected.names))
     user, address = selected.user, selected.address
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
         if user:
             raise refuse("`queries` cannot be combined with a user, because an ID already determines that.")
-    elif not user and not address and (since is None or not tables):
+    elif not selected.where and not user and not address and (since is None or not tables):
         raise refuse("An undo requires `queries`, a `user` or an `address`.")
     elif since is None:
-        raise refuse("An undo by `user` or `address` requires `since`.")
+        raise refuse("An undo without `queries` requires `since`.")
     else:
         # The end is stored, so that an undo which resumes after a crash does not select later writes too.
         until = until or now_ms
@@ -298,6 +307,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         value_json=_value_json(fields.any("value_json")),
         tables=tables,
         keys=list(selected.keys or ()),
+        where=list(map(str, selected.where or ())) or UNSET,
         keep_conflicts=fields.flag("keep_conflicts", default=False),
         atomic=None if row.get("atomic") is None else is_atomic,
     )
@@ -399,6 +409,8 @@ def undo_name(job: UndoJob) -> str:
         return f"undo {', '.join(shown)}{more}"
     if job.is_of_period:
         return f"undo a period of {job.tables[0][: 3 * MAX_SHOWN_ID]}"
+    if job.where and not (job.user or job.address):
+        return f"undo by {parse_conditions(job.where)[0].field[:MAX_SHOWN_ID]}"
     return f"undo all of {'@'.join(filter(None, (job.user, job.address)))}"
 
 

@@ -19,6 +19,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same
 from rewinddb.model.field_selection import named_value, value_text
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.model.row_conditions import MAX_LISTED_MOVED, MovedRow
 from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
 from rewinddb.model.undo_rules import FieldConflict, RowHistory
 from rewinddb.reql.context.row_check import ConstraintViolation
@@ -43,6 +44,7 @@ class UndoTotals:
         self._partly_reverted = job.partly_reverted
         self._changed_tables = Counter(job.changed_tables)
         self._bytes = job.bytes
+        self._moved, self._moved_rows = list(job.moved or ()), job.moved_rows or 0
         self._skipped = Counter(job.skipped)
         self._partly_skipped = Counter(job.partly_skipped)
         self._left_out = Counter(job.left_out)
@@ -76,6 +78,11 @@ class UndoTotals:
         """Counts a row that the undo writes, with its key."""
         self._changed_tables[table] += 1
         self._bytes += size
+
+    def count_moved(self, table: str, key: bytes) -> None:
+        self._moved_rows += 1
+        if len(self._moved) < MAX_LISTED_MOVED:
+            self._moved.append(MovedRow(table, key_from_bytes(key)))
 
     def count_skipped(self, table: str, rows: int) -> None:
         """Counts rows that are skipped because their table is gone."""
@@ -136,6 +143,8 @@ class UndoTotals:
             deleted=self.counts["deleted"],
             unchanged=self.counts["unchanged"],
             bytes=self._bytes,
+            moved=list(self._moved) or UNSET,
+            moved_rows=self._moved_rows or UNSET,
             blocked=self._blocked,
             partly_reverted=self._partly_reverted,
             changed_tables=dict(self._changed_tables),

@@ -18,7 +18,7 @@ from typing import Final
 from msgspec import UNSET
 from twisted.internet.defer import CancelledError
 
-from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
+from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories, condition_names
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
@@ -44,6 +44,7 @@ from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
+from rewinddb.model.row_conditions import RowMatcher, parse_conditions
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import USERS
@@ -87,6 +88,8 @@ class UndoRunner:
     async def undo(self, job: Job[UndoJob]) -> UndoJob:
         """Runs an undo and returns its final document."""
         job.row = replace(job.row, reverted=UNSET)
+        if job.row.where and self.replicated is not None and self.replicated.proxied_tables():
+            raise BadSetting("`where` is not available on a proxy of another cluster.", "Select the rows by `keys`.")
         self.conflicts.forget(job.id)
         # A resumed undo does not see the rows before `done` again, so its list of conflicts would be incomplete.
         is_exported = job.row.keep_conflicts and job.row.done is None
@@ -188,7 +191,14 @@ class UndoRunner:
                     undo = _undo_class(row, found, ports.data)(
                         ports.data,
                         ports.fibers,
-                        source=UndoInput(receiver.next_chunk, found.tables, request.successors, later, expired),
+                        source=UndoInput(
+                            receiver.next_chunk,
+                            found.tables,
+                            request.successors,
+                            later,
+                            expired,
+                            _matchers(found, request),
+                        ),
                         job=job,
                         query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
                         check=check,
@@ -223,6 +233,11 @@ class UndoRunner:
             return found
         finally:
             job.on_cancel = on_cancel
+
+
+def _matchers(found: TargetsFound, request: ReadRowHistories) -> dict[int, RowMatcher] | None:
+    names = {table_id: condition_names(table, request.present_names) for table_id, table in found.tables.items()}
+    return None if found.checked is None else found.checked.matchers(names)
 
 
 def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:
@@ -297,6 +312,7 @@ def _worker_request(
         table_uuids=frozenset(uuids_named(catalog, tables)),
         keys=frozenset(map(primary_key_bytes, row.keys)),
         owner=None if row.requested_by == ADMIN else row.requested_by,
+        where=parse_conditions(row.where or ()),
         atomic_rows=0 if row.atomic is False else atomic_rows,
     )
     return ReadRowHistories(
@@ -306,6 +322,7 @@ def _worker_request(
         archived_index=min((vault.since_index + 1 for vault in VAULTS.all(catalog).values()), default=sys.maxsize),
         selection=row.write_selection,
         successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
+        present_names={uuid: catalog.name_of(table) for uuid, table in successors(catalog).items() if row.where},
         done=None if row.done is None or row.holds_rows else (row.done[0], bytes.fromhex(row.done[1])),
     )
 

@@ -36,6 +36,7 @@ from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.field_selection import ALL_FIELDS
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.provenance import TABLE_RECORDS, Source
+from rewinddb.model.row_conditions import Ownership, RowMatcher
 from rewinddb.model.table_definition import pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped
@@ -73,6 +74,7 @@ class UndoInput:
         tables: those that the queries wrote to, by ID.
         successors: the current table ID for each of their UUIDs, as of when the log was read.
         expired: the tables whose expiry it reverts and must pause, since that would delete the rows again.
+        matchers: the conditions of `where`, by the IDs of `tables`.
     """
 
     take: Callable[[], ReceivedChunk | None]
@@ -80,6 +82,7 @@ class UndoInput:
     successors: Mapping[str, int]
     later: ConcurrentWrites
     expired: Sequence[WrittenTable] = ()
+    matchers: Mapping[int, RowMatcher] | None = None
 
 
 class UndoneTable(NamedTuple):
@@ -265,7 +268,9 @@ class RowUndo:
             keys, budget = chunk.keys[begin : begin + MAX_ROWS], CpuBudget(TIME_SLICE_S, thread_time)
             for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
                 history = self._history(table, key, chunk.rows[end], now)
-                batch.add(data, rows, table, key, history, undo_row(history, job.overwrite, job.delta, self._fields))
+                if self._selects(batch, chunk.table_id, table, key, history):
+                    undone = undo_row(history, job.overwrite, job.delta, self._fields)
+                    batch.add(data, rows, table, key, history, undone)
                 end += 1
                 if not end % TIME_CHECK_ROWS and budget.is_spent(self._fibers.run_s()):
                     break
@@ -330,6 +335,16 @@ class RowUndo:
         if not self._unmatched_selection.is_everything:
             self._unmatched_selection = history.unmatched(self._unmatched_selection)
         return history
+
+    def _selects(self, batch: UndoBatch, table_id: int, table: UndoneTable, key: bytes, history: RowHistory) -> bool:
+        """Whether a row is the selected customer's alone: around the targeted writes, and now."""
+        if self._source.matchers is None:
+            return True
+        versions = [history.row, *(row for run in history.runs for row in (run.before, run.after))]
+        ownership = self._source.matchers[table_id].ownership_of(versions)
+        if ownership is Ownership.MOVED:
+            batch.totals.count_moved(table.name, key)
+        return ownership is Ownership.SELECTED
 
     def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
         reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET
