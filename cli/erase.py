@@ -82,7 +82,8 @@ def _confirm(preview: Row, keys: Sequence[str]) -> None:
 def _cancellation_hint(row: Row) -> str:
     if row["dry_run"] or row["state"] == "queued":
         return "Nothing was erased."
-    return f"The rows {'are' if row['log_index'] and 'where' not in row else 'may be'} erased. The same command completes the job."
+    is_erased = row["log_index"] and "where" not in row
+    return f"The rows {'are' if is_erased else 'may be'} erased. The same command completes the job."
 
 
 def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:

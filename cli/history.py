@@ -122,9 +122,9 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
-                result = client.search(
-                    "differences", [start, end, *selection.as_fields().values()], quiet=output.quiet, title="comparing"
-                )
+                fields = selection.as_fields()  # the previous release understands only the names by themselves
+                key = [start, end, *([fields] if selection.where else fields.values())]
+                result = client.search("differences", key, quiet=output.quiet, title="comparing")
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]

@@ -26,6 +26,10 @@ MAX_CHARACTERS: Final = 1000  # of one condition
 _FORM: Final = re.compile(rf"(?:({NAME.pattern}\.{NAME.pattern}):)?([^=]+)=(.+)", re.DOTALL)
 
 
+class UnmatchedValue(BadSetting):
+    """No row has had the value of a condition, or rows have had it in both readings."""
+
+
 class Condition(Struct, frozen=True):
     """A field and its value, in the rows of `table` or else of all tables.
 
@@ -154,7 +158,7 @@ def _needle(field: str, reading: str) -> bytes:
 
 
 def choose_readings(conditions: Iterable[Condition], seen: set[tuple[Condition, str]], scope: str) -> list[Condition]:
-    """Gives each condition the one reading that rows have had. Raises BadSetting if both or neither are `seen`.
+    """Gives each condition the one reading that rows have had. Raises UnmatchedValue if both or neither are `seen`.
 
     `scope` completes "No row ... has", as in "of the selected tables".
     """
@@ -162,9 +166,11 @@ def choose_readings(conditions: Iterable[Condition], seen: set[tuple[Condition, 
     for one in conditions:
         readings = tuple(reading for reading in one.readings if (one, reading) in seen)
         if not readings:
-            raise BadSetting(f"No row {scope} has had that value in `{one.subject}`.", "Check the field and the value.")
+            raise UnmatchedValue(
+                f"No row {scope} has had that value in `{one.subject}`.", "Check the field and the value."
+            )
         if len(readings) > 1:
-            raise BadSetting(
+            raise UnmatchedValue(
                 f"The value for `{one.subject}` is ambiguous, because rows have had it with and without quotes.",
                 """Write 'FIELD="7"' for a string, or 'FIELD=7 ' for a number.""",
             )

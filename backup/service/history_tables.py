@@ -258,8 +258,9 @@ def parse_diff_key(key: Any) -> DiffTargets:
     skip, limit = fields.number("skip", 0, 0, MAX_SKIP), fields.number("limit", maximum, 0, maximum)
     fields.end()
     names = list(map(str, selection.names or ()))
-    page = DiffPage(skip, limit, has_rows)
-    return DiffTargets(first=first, second=second, names=names, page=page, where=selection.where or ())
+    return DiffTargets(
+        first=first, second=second, names=names, page=DiffPage(skip, limit, has_rows), where=selection.where or ()
+    )
 
 
 def parse_activity_key(key: Any, now_ms: int) -> FindActivity:
@@ -298,7 +299,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     if from_ms > to_ms or (first is not None and last is not None and first > last):
         raise ReqlOpFailedError("The range of `writes` must be two recovery targets, the earlier one first.")
     fields = RowParser("writes", options)
-    selection = fields.selection("tables", "key", "user", "address")
+    selection = fields.selection("tables", "key", "where", "user", "address")
     found = WritesFilter(
         from_ms,
         to_ms,
@@ -306,6 +307,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         user=selection.user,
         address=selection.address,
         key=primary_key_bytes(selection.keys[0]) if selection.keys else None,
+        where=selection.where or (),
         is_each=fields.flag("each", default=False),
         largest=fields.flag("largest", default=False),
         folds=fields.flag("fold", default=False),

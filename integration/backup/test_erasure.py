@@ -55,7 +55,7 @@ def create_people(conn):
 
 def erase(conn, **fields):
     """Erases KEY, and returns the error, if any."""
-    row = {"table": "test.people", "key": KEY, "wait": True, **fields}
+    row = {"table": "test.people", **({} if "keys" in fields else {"key": KEY}), "wait": True, **fields}
     return SYSTEM.table("erasures").insert(row).run(conn).get("first_error")
 
 
@@ -124,7 +124,7 @@ def test_no_reader_of_the_past_returns_erased_row(start, config, tmp_path):
     with pytest.raises(errors.ReqlOpFailedError, match="does not exist"):
         r.table("persons").get(KEY).run(conn, view="v")
     assert SYSTEM.table("undo_conflicts").get([preview["id"], 0]).run(conn) is None
-    assert_clean(SYSTEM.table("differences").get([first, "latest", [], {"rows": True}]).run(conn))
+    assert_clean(SYSTEM.table("differences").get([first, "latest", {"rows": True}]).run(conn))
     assert_clean([list(SYSTEM.table(name).run(conn)) for name in ("undos", "restores", "erasures", "backup_log")])
     assert_clean(cli(server, "writes", "--since", "-1h").stdout)
     for branch in (inside, enter(sleeping)):
@@ -246,12 +246,12 @@ def test_versions_are_counted_for_each_key(conn, server):
     PEOPLE.get(KEY).delete().run(conn)
     since = moment(conn)
 
-    row = json.loads(cli(server, "erase", "test.people", "mistyped", KEY, "other", "--json").stdout)
+    row = json.loads(cli(server, "erase", "test.people", "mistyped", KEY, "other", "--json", expect=1).stdout)
 
     assert (row["versions"], row["not_there"], row["erased_before"]) == ([0, 2, 1], [0, 1], [])
-    assert any("no version of 1 key" in warning for warning in row["warnings"])
+    assert any("no version of 1 key" in omission for omission in row["incomplete"])
     assert SYSTEM.table("writes").get([since, "latest"])["writes"].sum("deleted").run(conn) == 1
-    again = cli(server, "erase", "test.people", KEY, "unknown").stdout
+    again = cli(server, "erase", "test.people", KEY, "unknown", expect=1).stdout
     assert "Found nothing to erase" in again
     assert f"Key {KEY}: no versions since it was last erased\nKey unknown: no versions\n" in again
 
@@ -266,7 +266,7 @@ def test_restored_key_is_erased_in_the_other_table_and_leaves_no_trace(start, co
     hexadecimal = primary_key_bytes(KEY).hex()
     assert files_with([hexadecimal], tmp_path / "data")
 
-    assert erase(conn, key=None, keys=[KEY, "other"], purge=True) is None
+    assert erase(conn, keys=[KEY, "other"], purge=True) is None
 
     assert list(r.table("staff").run(conn)) == [{"id": "other"}]
     assert files_with([*NEEDLES, hexadecimal], tmp_path / "data") == []
@@ -387,7 +387,7 @@ def test_requests_are_checked(conn, server):
         erase(anna)
     for request, message in [
         ({"table": "test.people"}, "requires"),
-        ({"table": "test.people", "keys": []}, "1 to 1000"),
+        ({"table": "test.people", "keys": []}, "is empty"),
         ({"table": "test", "key": 1}, "DATABASE.TABLE"),
         ({"table": "test.never", "key": 1}, "There is no table test.never"),
         ({"table": "test.people", "key": {"a": 1}}, "Primary keys"),

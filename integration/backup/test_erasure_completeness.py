@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.vaults import SYSTEM, add_vault, done, job, moment
+from integration.kit.vaults import SYSTEM, add_vault, done, ended, job, moment
 from integration.kit.waiting import wait_until
 from rewinddb.server.host.rethinkdb_files import FILE_MAGIC
 
@@ -56,7 +56,7 @@ def test_dropped_table_stays_erased_if_its_purge_is_cancelled(start, tmp_path):
     done(conn)
     TABLE.insert({"id": "eve@example.com"}).run(conn)
     before = moment(conn)
-    done(conn, "restores", to=before, table="test.t", keys=["ann@example.com", "gone@example.com"])
+    ended(conn, "restores", to=before, table="test.t", keys=["ann@example.com", "gone@example.com"])
     for name in ("t", "other"):
         r.table(name).update({"n": 1}).run(conn)
         [write, *_] = SYSTEM.table("writes").get(["-1h", "latest", {"tables": [f"test.{name}"]}])["writes"].run(conn)

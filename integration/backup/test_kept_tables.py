@@ -130,7 +130,7 @@ def story(conn):
         return [(one["change"], one["row"], one["gap"], one["text"]) for one in versions]
 
     def diff(first, second):
-        return SYSTEM.table("differences").get([first, second, [], {"rows": True}])["tables"].run(conn)
+        return SYSTEM.table("differences").get([first, second, {"rows": True}])["tables"].run(conn)
 
     def unordered(tables):
         return sorted(tables, key=lambda table: json.dumps(table, sort_keys=True))
@@ -317,7 +317,7 @@ def test_partial_backup_of_another_database_reports_a_revived_table(start, tmp_p
     assert undrop(conn)
     shipped(conn)
     report = json.loads(
-        run_cli("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "new", "--json").stdout
+        run_cli("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "new", "--json", expect=1).stdout
     )
     assert (report["restored"], report["not_restored"]) == (["shop.orders"], ["test.t"])
 

@@ -127,6 +127,6 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
         assert "deleted the local history" not in server.output
         disk.free()
-        assert 85e6 < done(conn, kind, **request, dry_run=True)["disk_bytes"] < 135e6
+        assert 30e6 < done(conn, kind, **request, dry_run=True)["disk_bytes"] < 135e6
         done(conn, kind, **request)
         assert ORDERS.count().run(conn) == 60

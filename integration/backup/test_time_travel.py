@@ -243,7 +243,7 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
     assert r.db("shop_old").table("notes").get_write_hook().run(conn)["query"]
     command(*restore, then, "-i", "shop.notes", "--as", "shop.notes=archive.notes_then")
     assert r.db("archive").table("notes_then").get("n2")["at"].run(conn) == 2
-    said, _ = command(*restore, then, "-i", "shop.notes", "--key", "n2", "--key", "nobody")
+    said, _ = command(*restore, then, "-i", "shop.notes", "--key", "n2", "--key", "nobody", expect=1)
     assert 'no document "nobody"' in said
     assert shop.table("notes").get("n2")["at"].run(conn) == 2
     assert shop.table("notes").get("n1").run(conn) is None

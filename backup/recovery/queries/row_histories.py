@@ -46,6 +46,7 @@ from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.model import datum as d
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.formatting import format_time
+from rewinddb.model.row_conditions import UnmatchedValue
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
@@ -100,10 +101,13 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
         names = {table_id: condition_names(table, request.present_names) for table_id, table in targets.tables.items()}
         unwritten = {*request.present_names.values()} - {name for each in names.values() for name in each}
         where = [one for one in request.filter.where if one.table not in unwritten]
-        with reporting_damaged_images():
-            found = replace(
-                found, checked=check_conditions(where, span, names, first, request.scratch, lambda *_: None)
-            )
+        try:
+            with reporting_damaged_images():
+                checked = check_conditions(where, span, names, first, request.scratch, lambda *_: None)
+        except UnmatchedValue as error:  # the server first checks that the user may know that
+            pipe.send(replace(found, refusal=str(error)))
+            return
+        found = replace(found, checked=checked)
     pipe.send(replace(found, sole=sole if sole and not request.filter.where else msgspec.UNSET))
     rows = VersionReader(
         span,

@@ -164,7 +164,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         older: the request that completes `before` from a vault.
         sole: see `sole_writes`.
         leftovers, more_leftovers: the first changes of the selected queries that are no writes to rows, and remain.
-        checked: the filter's conditions.
+        checked, refusal: the filter's conditions, or why they cannot be used.
         written_keys: those of the filter's keys that a targeted write has.
     """
 
@@ -189,6 +189,7 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     more_leftovers: int = 0
     written_keys: frozenset[bytes] = frozenset()
     checked: CheckedConditions | None = None
+    refusal: str = ""
 
 
 @dataclass(slots=True)

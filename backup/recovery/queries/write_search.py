@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.matching_rows import MatchingRows, matching_rows
 from rewinddb.backup.recovery.queries.write_folding import FOLDABLE, MIN_LARGEST_ROWS, FoldedGroup, FoldingGrouper
 from rewinddb.backup.recovery.queries.write_groups import QueryForm, WriteGroup, WriteGrouper
 from rewinddb.backup.recovery.queries.write_variants import Statement, StatementVariants, statement_of
@@ -50,6 +51,7 @@ from rewinddb.model.origin import (
     displayed,
     first_entry_for_origins,
 )
+from rewinddb.model.row_conditions import Condition
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
@@ -72,6 +74,7 @@ class WritesFilter:
     Attributes:
         after_index, last_index: the range of entries, for ends that are not given as times.
         tables: table and database names; empty for all.
+        where: only the writes to rows that have met one of these conditions since the period began.
         table_uuids: tables that are selected whatever their name was at the time.
         readable: UUIDs of the tables that may be shown. None allows all, and catalog changes too.
         readable_since: by UUID, the entry before which a table's writes may not be shown.
@@ -91,6 +94,7 @@ class WritesFilter:
     user: str | None = None
     address: str | None = None
     key: bytes | None = None
+    where: tuple[Condition, ...] = ()
     is_each: bool = False
     largest: bool = False
     limit: int = 1000
@@ -104,7 +108,7 @@ class WritesFilter:
 
     @property
     def hides_rows(self) -> bool:
-        return bool(self.tables) or self.key is not None or self.readable is not None
+        return bool(self.tables) or self.key is not None or bool(self.where) or self.readable is not None
 
     def has_table(self, name: TableName) -> bool:
         return not self.tables or name in self.tables or TableName(name.database) in self.tables
@@ -176,6 +180,7 @@ class WritesReport(Struct, frozen=True):
     unknown: list[str] | UnsetType = UNSET  # requested names that do not exist, such as "table shop.produts"
     unknown_origin: int | UnsetType = UNSET  # omitted row writes that may be of the requested user or address
     jobs: dict[str, int] | UnsetType = UNSET  # the changes that were only counted, by system table
+    uncovered: list[str] | UnsetType = UNSET  # the tables whose rows have no field of the conditions
     restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
 
 
@@ -216,11 +221,16 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
             raise NoBaseImage(f"Writes to {name} cannot be identified: the table may be older than this server's log.")
         complete_ms = [span.base.time_ms for span in spans if span.base.knows_tables]
         found.mark_incomplete_before(min(complete_ms, default=writes_filter.to_ms))
+    rows = None
+    if writes_filter.where:  # the first search has shown which tables and entries the period has
+        rows = matching_rows(writes_filter.where, spans, *found.searched(), request.source.make_scratch(), pipe.step)
+        found = WriteSearch(writes_filter, history.corrections, read_from, rows)
+        found.read(spans, pipe.step)
     if shapes := found.notable_shapes():
-        notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, read_from)
+        notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, read_from, rows)
         notable.read(spans, pipe.step)
         found.adopt(notable)
-    return found.report()
+    return structs.replace(found.report(), uncovered=(rows.uncovered if rows else None) or UNSET)
 
 
 def describe_name(name: TableName) -> str:
@@ -231,8 +241,15 @@ class WriteSearch:
     """Reads the log, and keeps what matches the filter. Rows before `first_index` matter only within its period."""
 
     def __init__(
-        self, writes_filter: WritesFilter, corrections: Sequence[SkewedRange] = (), first_index: int = 0
+        self,
+        writes_filter: WritesFilter,
+        corrections: Sequence[SkewedRange] = (),
+        first_index: int = 0,
+        rows: MatchingRows | None = None,
     ) -> None:
+        self._rows, self._has_row = rows, None if rows is None else rows.has_row
+        if writes_filter.key is not None:
+            self._has_row = lambda table_id, key: key == writes_filter.key
         self._first_index = first_index
         self._filter = writes_filter
         self._corrections = corrections
@@ -273,7 +290,7 @@ class WriteSearch:
                 log=span.log,
                 corrections=self._corrections,
                 only=self._needs_run,
-                needs=self._follows_period,
+                needs=self._needs_entries,
                 on_records=self._process_records,
                 keys=() if self._filter.key is None else (self._filter.key,),
                 has_table=self._is_named,
@@ -346,6 +363,12 @@ class WriteSearch:
             largest=largest if largest.rows >= MIN_LARGEST_ROWS else UNSET,
         )
 
+    def searched(self) -> tuple[dict[int, list[str]], int]:
+        """Returns the names of the listed tables by ID, and the first entry of the period that the user may see."""
+        tables = {table_id: [str(name)] for table_id, name in self._names.items() if self._has_table(table_id)}
+        readable = (self._filter.readable_since.get(self._uuids[table_id], 0) for table_id in tables)
+        return tables, max([self._since_index, *readable])
+
     def renamed_tables(self) -> set[str]:
         """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""
         names, writes_filter = self._names, self._filter
@@ -366,6 +389,10 @@ class WriteSearch:
             run.last_index > self._filter.after_index
             and overlaps(run, self._filter.from_ms, sys.maxsize, self._corrections)
         )
+
+    def _needs_entries(self, columns: QueryColumns) -> Column:
+        follows = self._follows_period(columns)
+        return follows if self._rows is None else follows | columns.is_among(self._rows.log_indexes)
 
     def _follows_period(self, columns: QueryColumns) -> Column:
         """Marks the entries that `_read_ahead` needs."""
@@ -482,7 +509,7 @@ class WriteSearch:
                 self._groups.hide(part.query, origin, part.query.entry == log_index and not counts and not listed)
 
     def _count_rows(self, part: QueryEffects) -> dict[int, list[int]]:
-        counts = {} if self._filter.only_drops else count_rows(part, self._has_table, self._filter.key)
+        counts = {} if self._filter.only_drops else count_rows(part, self._has_table, self._has_row)
         if not (since := self._filter.readable_since):
             return counts
         return {one: rows for one, rows in counts.items() if part.query.entry >= since.get(self._uuids.get(one, ""), 0)}
@@ -507,7 +534,7 @@ class WriteSearch:
     def _is_listed(self, change: CatalogChange, origin: Origin) -> bool:
         """Whether a catalog change is listed. Of those that no user made, only drops are."""
         writes_filter = self._filter
-        if writes_filter.readable is not None or writes_filter.key is not None or change.what == UNDOS:
+        if writes_filter.readable is not None or self._has_row is not None or change.what == UNDOS:
             return False
         if not origin.user and (change.change != DROPPED or change.what not in (DATABASE, TABLE, INDEX)):
             return False

@@ -145,6 +145,10 @@ class QueryColumns:
     def during(self, from_ms: int, to_ms: int) -> Column:
         return (self.time_ms >= from_ms) & (self.time_ms <= to_ms)
 
+    def is_among(self, log_indexes: Collection[int]) -> Column:
+        """Marks the records of these entries."""
+        return np.isin(self.log_index, list(log_indexes))
+
     def began_in(self, entries: Sequence[int]) -> Column:
         return np.isin(self.first_entry, entries)
 

@@ -106,11 +106,13 @@ def overlaps(run: KeyFilter, from_ms: int, to_ms: int, corrections: Iterable[Ske
     return any(from_ms <= run.max_ms - by and run.min_ms - by <= to_ms for by in (0, *(one.ahead_ms for one in skewed)))
 
 
-def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes | None = None) -> dict[int, list[int]]:
+def count_rows(
+    query: QueryEffects, includes: Callable[[int], bool], has_row: Callable[[int, bytes], bool] | None = None
+) -> dict[int, list[int]]:
     """Returns table ID -> the rows that a query inserted, changed and deleted in one entry.
 
-    `includes` selects tables by ID, and `key` a single row. The log records only how many of the rows were new, so
-    inserts are attributed to the first ones.
+    `includes` selects tables by ID, and `has_row` rows by table ID and key. The log records only how many of the rows
+    were new, so inserts are attributed to the first ones.
     """
     counts: dict[int, list[int]] = {}
     new = query.new
@@ -123,9 +125,9 @@ def count_rows(query: QueryEffects, includes: Callable[[int], bool], key: bytes 
             continue
         if kind == PUT_ROWS:
             keys = packed_contents(effect)[0]
-            rows, column = len(keys) if key is None else keys.count(key), INSERTED
+            rows, column = len(keys) if has_row is None else sum(has_row(effect[1], key) for key in keys), INSERTED
         else:
-            rows = key is None or effect[2] == key
+            rows = has_row is None or has_row(effect[1], effect[2])
             column = DELETED if kind == DELETE_ROW else INSERTED if new else CHANGED
             new -= column == INSERTED
         if rows:

@@ -141,7 +141,9 @@ def scan_to_target(source: RestoreSource) -> TargetScan:
                 last_written[table_id] = step.log_index
                 logged_rows[table_id] += len(step.effects)
             for effect in cast("list[RawEffect]", list(filter(RowEffect.includes, step.effects))):
-                logged_bytes[effect[1]] += sum(len(part) for part in effect[2:4] if part.__class__ is bytes)
+                logged_bytes[effect[1]] += sum(
+                    len(part) for part in effect[2:4] if isinstance(part, bytes | memoryview)
+                )
             for drop in DropTable.among(step.effects):
                 dropped.add(drop.table_id)
                 revived.discard(drop.table_id)

@@ -205,7 +205,7 @@ class ErasureRunner:
     ) -> list[PlannedErasure]:
         """Of the undecided tables, the list has only the `named` ones, since they may be all tables."""
         planned = []
-        for name, coverage in ((name, one) for name in keys for one in self._cover(row, name, keys[name], graph)):
+        for name, coverage in ((table, one) for table in keys for one in self._cover(row, table, keys[table], graph)):
             own_keys = sorted({key for key in keys[name] if key in coverage.keys})
             rows = [(table_id, key) for table_id in sorted(graph.live & coverage.covered.keys()) for key in own_keys]
             spared = {one: why for one, why in coverage.spared.items() if why is not Relation.UNDECIDED or one in named}
@@ -242,7 +242,9 @@ class ErasureRunner:
                 counted.table_ids |= new
                 counted.versions |= versions
                 counted.errors += errors
-            current = await self._server.fibers.run_task(partial(set, self._current_rows(searched, keys)))
+            current = await self._server.fibers.run_task(
+                partial(set[tuple[int, bytes]], self._current_rows(searched, keys))
+            )
             known = {one: counted.versions[one] for one in product(searched, keys) if one in counted.versions}
             findings = Findings(graph, planned, keys, known, current)
             named.update(findings.spared())

@@ -259,7 +259,9 @@ def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[
 
 
 def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int], catalog: Catalog) -> None:
-    """Raises BadSetting if the filter's `user`, `tables` or `keys` look mistyped or ambiguous."""
+    """Raises BadSetting if the filter's `user`, `tables`, `keys` or `where` look mistyped or ambiguous."""
+    if found.refusal:
+        raise BadSetting(found.refusal)
     tables = found.tables
     written = [past_table.name for past_table in tables.values()]
     for name in map(parse_name, row.tables):
