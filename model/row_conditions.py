@@ -23,6 +23,7 @@ from rewinddb.model.selection import NAME
 
 MAX_CONDITIONS: Final = 100
 MAX_CHARACTERS: Final = 1000  # of one condition
+MAX_UNREAD: Final = 4  # versions of a row, which may have any number
 _FORM: Final = re.compile(rf"(?:({NAME.pattern}\.{NAME.pattern}):)?([^=]+)=(.+)", re.DOTALL)
 
 
@@ -134,19 +135,31 @@ class RowMatcher:
             return Ownership.SELECTED
         return Ownership.OTHER if row is not None and self.has_field(row) else Ownership.NOBODY
 
-    def ownership_of(self, versions: Iterable[bytes | None]) -> Ownership:
-        """Judges all versions of a row. It is NOBODY unless one is selected, which spares decoding the rest."""
-        found, unread = Ownership.NOBODY, []
-        for row in filter(None, versions):
-            if self.matches(row):
-                found |= Ownership.SELECTED
-            elif Ownership.OTHER not in found:
-                unread.append(row)
-            if len(unread) > 2:  # a row may have any number of versions
-                found |= self.ownership(unread.pop())
-        if Ownership.SELECTED not in found:
+
+class Owners:
+    """Judges the versions of one row. Most rows have no selected version, so it decodes others as late as possible."""
+
+    __slots__ = ("_found", "_matcher", "_unread")
+
+    def __init__(self, matcher: RowMatcher) -> None:
+        self._matcher = matcher
+        self._found = Ownership.NOBODY
+        self._unread: list[bytes] = []
+
+    def add(self, row: bytes | None) -> None:
+        if row is not None and self._matcher.matches(row):
+            self._found |= Ownership.SELECTED
+        elif row is not None and Ownership.OTHER not in self._found:
+            self._unread.append(row)
+            if len(self._unread) > MAX_UNREAD and self._matcher.has_field(self._unread.pop()):
+                self._found |= Ownership.OTHER
+
+    @property
+    def ownership(self) -> Ownership:
+        """NOBODY unless some version is selected."""
+        if Ownership.SELECTED not in self._found:
             return Ownership.NOBODY
-        return found | Ownership.OTHER if any(map(self.has_field, unread)) else found
+        return Ownership.MOVED if any(map(self._matcher.has_field, self._unread)) else self._found
 
 
 def _needle(field: str, reading: str) -> bytes:

@@ -49,6 +49,7 @@ from rewinddb.model.field_changes import (
     with_value,
 )
 from rewinddb.model.field_selection import ALL_FIELDS, FieldSelection, named_value, reverted_paths, value_text
+from rewinddb.model.row_conditions import Ownership
 
 RowText = bytes | None
 """A row's JSON text; None if the row does not exist"""
@@ -114,6 +115,7 @@ class RowHistory(msgspec.Struct, array_like=True):
 
     passed_over: (reason, unit) of the writes that are not targeted only because they did not set the selected value.
     has_kept_unit: see `keep`. has_moved_item: `undo_row` left a change, because it could not pair array items.
+    ownership: whether `where` selects the row, by all its versions that a reader of the log has seen.
     """
 
     runs: list[WriteRun]
@@ -121,6 +123,7 @@ class RowHistory(msgspec.Struct, array_like=True):
     passed_over: tuple[tuple[str, str], ...] = ()
     has_kept_unit: bool = False
     has_moved_item: bool = False
+    ownership: Ownership = Ownership.SELECTED
 
     @property
     def is_affected(self) -> bool:

@@ -20,6 +20,12 @@ WHERE = "--where", "tenant=7", "--where", "test.tenants:id=7"
 
 
 @pytest.fixture
+def server(start):
+    """Not a shared one, since an erasure also covers the dropped tables of earlier tests."""
+    return start()
+
+
+@pytest.fixture
 def command(server):
     return lambda *words, **options: run_cli(*words, "-c", f"127.0.0.1:{server.port}", **options)
 
@@ -211,5 +217,5 @@ def test_large_restore_of_a_customer_resumes_after_a_failover(tmp_path):
         row = wait_until(lambda: restore.do(lambda row: r.branch(row["finished"], row, None)).run(conn), "the restore")
         assert (row["error"], row["rows"], state(conn)) == (None, 2000, of_seven(then, now))
         done(conn, "undos", query=row["query"])
-        assert TASKS.sum("n").run(conn) >= 3999
+        assert TASKS.sum("n").run(conn) == 4000
         assert not done(conn, "restores", to=target, table="test.tasks", replace=True).get("rewritten")

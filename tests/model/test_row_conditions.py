@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import BadSetting
-from rewinddb.model.row_conditions import Condition, Ownership, RowMatcher, choose_readings, parse_conditions
+from rewinddb.model.row_conditions import Condition, Owners, Ownership, RowMatcher, choose_readings, parse_conditions
 
 
 @pytest.mark.parametrize(
@@ -59,10 +59,13 @@ def test_one_version(condition, row, ownership):
 
 def test_every_series_of_versions():
     matcher = RowMatcher([Condition.parse("t=a")])
-    for owners in product(["a", "b", None, "gone"], repeat=5):
+    for owners in product(["a", "b", None, "gone"], repeat=6):
         versions = [None if owner == "gone" else d.dumps({"t": owner}) for owner in owners]
         expected = "NOBODY" if "a" not in owners else "MOVED" if "b" in owners else "SELECTED"
-        assert matcher.ownership_of(versions) is Ownership[expected]
+        judged = Owners(matcher)
+        for version in versions:
+            judged.add(version)
+        assert judged.ownership is Ownership[expected]
 
 
 def test_reading_is_the_one_that_rows_have_had():

@@ -46,7 +46,7 @@ from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.model import datum as d
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.formatting import format_time
-from rewinddb.model.row_conditions import UnmatchedValue
+from rewinddb.model.row_conditions import Owners, RowMatcher, UnmatchedValue
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
@@ -97,6 +97,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     with rejecting_malformed_effects():
         sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
     first, span = next(iter(targets.positions)) // ENTRY_ROWS, dataclasses.replace(spans[0], last_index=last_index)
+    matchers: dict[int, RowMatcher] = {}
     if request.filter.where:
         names = {table_id: condition_names(table, request.present_names) for table_id, table in targets.tables.items()}
         unwritten = {*request.present_names.values()} - {name for each in names.values() for name in each}
@@ -107,7 +108,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
         except UnmatchedValue as error:  # the server first checks that the user may know that
             pipe.send(replace(found, refusal=str(error)))
             return
-        found = replace(found, checked=checked)
+        found, matchers = replace(found, checked=checked), checked.matchers(names)
     pipe.send(replace(found, sole=sole if sole and not request.filter.where else msgspec.UNSET))
     rows = VersionReader(
         span,
@@ -120,7 +121,7 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
         progress=lambda phase, done, total: pipe.step("rows", done, total) if phase == "writes" else None,
     )
     remaining = (row for row in rows if request.done is None or row[:2] > request.done)
-    histories = ((row, _history(row, targets.units, request.selection)) for row in remaining)
+    histories = ((row, _history(row, targets.units, request.selection, matchers.get(row.family))) for row in remaining)
     with rejecting_malformed_effects(), reporting_damaged_images():
         send_chunks(pipe, request.scratch, _chunks(histories))
 
@@ -207,7 +208,9 @@ def _among(positions: Iterator[int]) -> Callable[[Write], bool]:
     return is_target
 
 
-def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelection) -> RowHistory | None:
+def _history(
+    row: RowVersions, units: Mapping[int, str], selection: WriteSelection, matcher: RowMatcher | None
+) -> RowHistory | None:
     """Builds a row's history from its first targeted write, or returns None."""
     # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10 but not that at 20, it
     # must know so before it folds those two.
@@ -219,11 +222,14 @@ def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelecti
             continue
         is_selective, records = noted
         reverts[note.position] = [Reverted(at, at + more, tuple(path), is_selective) for at, more, *path in records]
-    builder, before = None, row.before
+    builder, before, owners = None, row.before, None if matcher is None else Owners(matcher)
     for write in row.writes:
         if builder is None and not write.is_target:
             before = write.row
             continue
+        if owners is not None:
+            owners.add(None if builder else before)
+            owners.add(write.row)
         builder = builder or HistoryBuilder(before, list(chain(*reverts.values())) if reverts else (), selection)
         position = write.position
         source_index = restored_from.get(position) if write.restore is None else write.restore.source_index
@@ -231,7 +237,11 @@ def _history(row: RowVersions, units: Mapping[int, str], selection: WriteSelecti
             builder.add(write.row, position, write.is_target, reverts.get(position, ()), units.get(position, ""))
         else:
             builder.history.replace(write.row, position, write_position(source_index + 1, 0))
-    return None if builder is None else builder.history
+    if builder is None or owners is None:
+        return None if builder is None else builder.history
+    builder.history.ownership = owners.ownership
+    is_needed = builder.history.ownership or any(run.unit for run in builder.history.runs)  # to keep its query whole
+    return builder.history if is_needed else None
 
 
 def _chunks(histories: Iterator[tuple[RowVersions, RowHistory | None]]) -> Iterator[RowChunk]:

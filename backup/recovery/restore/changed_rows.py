@@ -21,7 +21,7 @@ from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.recovery.restore.rebuild import check_rows
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
 from rewinddb.backup.vaults.format.row_filter import rows_of
-from rewinddb.model.row_conditions import Ownership, RowMatcher
+from rewinddb.model.row_conditions import Owners, Ownership, RowMatcher
 
 ABSENT: Final = b"-"
 MOVED: Final = b"?"  # it has belonged to another customer since
@@ -75,18 +75,12 @@ def changed_chunks(
 
 def _restored(row: RowVersions, matcher: RowMatcher | None) -> bytes | None:
     """Returns None for a row that is not selected, or does not differ."""
-    last = row.before
-
-    def versions() -> Iterator[bytes | None]:
-        nonlocal last
-        yield last
-        for write in row.writes:
-            last = write.row
-            yield last
-
     if matcher is None:
         return None if row.last() == row.before else row.before or ABSENT
-    ownership = matcher.ownership_of(versions())
-    if not ownership or last == row.before:
+    owners, last = Owners(matcher), row.before
+    owners.add(last)
+    for write in row.writes:
+        owners.add(last := write.row)
+    if last == row.before or not (ownership := owners.ownership):
         return None
     return MOVED if ownership is Ownership.MOVED else row.before or ABSENT

@@ -117,7 +117,9 @@ class RowRewrite:
     def run(self) -> RestoreJob:
         """Returns the job's final row. Raises NeedsCopy."""
         self._job.row = replace(self._job.row, moved=UNSET, moved_rows=UNSET, refused=UNSET, refused_rows=UNSET)
-        if self._job.row.query is UNSET:  # otherwise an earlier attempt has written batches
+        if self._job.row.query is not UNSET:  # an earlier attempt has written batches
+            self._query.began(*QueryId.parse(self._job.row.query)[:2])
+        else:
             try:
                 with suppress(_TooLarge, ReqlResourceLimitError, LogReleased):
                     self._take_all()
@@ -304,8 +306,6 @@ class RowRewrite:
     def _begin(self, planned: Sequence[_Changes]) -> None:
         """Commits an entry before the rows, if that has to determine the query's ID or to pause expiry."""
         job, query = self._job, self._query
-        if job.row.query and not query.entry:
-            query.began(*QueryId.parse(job.row.query)[:2])
 
         def change(catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
             tables = [catalog.tables[changes.table.table_id] for changes in self._expiring(planned)]

@@ -337,11 +337,10 @@ class RowUndo:
         return history
 
     def _selects(self, batch: UndoBatch, table_id: int, table: UndoneTable, key: bytes, history: RowHistory) -> bool:
-        """Whether a row is the selected customer's alone: around the targeted writes, and now."""
+        """Whether a row is the selected customer's alone, from before the targeted writes until now."""
         if self._source.matchers is None:
             return True
-        versions = [history.row, *(row for run in history.runs for row in (run.before, run.after))]
-        ownership = self._source.matchers[table_id].ownership_of(versions)
+        ownership = history.ownership and history.ownership | self._source.matchers[table_id].ownership(history.row)
         if ownership is Ownership.MOVED:
             batch.totals.count_moved(table.name, key)
         return ownership is Ownership.SELECTED
