@@ -267,12 +267,11 @@ def test_restore_renamed_by_key_and_in_place(conn, server, shop):
 def test_cancelled_or_crashed_restore_leaves_nothing(start, from_vaults, tmp_path):
     server = start(*from_vaults)
     conn = server.connect()
-    add_vault(conn, tmp_path / "vault")
     r.table_create("big").run(conn)
     for at in range(0, 12_000, 400):
         rows = [{"id": n, "text": "x" * 400} for n in range(at, at + 400)]
         r.table("big").insert(rows, durability="soft").run(conn)
-    job(conn, "backups", full=True)
+    add_vault(conn, tmp_path / "vault")  # only now, or the restore would fall back to an earlier backup
     request = {"id": "one", "to": "latest", "as": {"test.big": "test.copy"}}
 
     restores = r.db("rethinkdb").table("restores")
