@@ -145,12 +145,11 @@ def test_another_server_takes_over_from_a_killed_follower(cluster, tmp_path):
 def test_restore_reaches_all_members_and_a_new_leader_drops_leftovers(cluster, tmp_path):
     leader = cluster.leader()
     conn = leader.connect()
-    add_vault(conn, f"file://{tmp_path}/vault")
     r.table_create("t").run(conn)
     for _ in range(15):
         r.table("t").insert(rows(1000), durability="soft").run(conn)
     whole = list(r.table("t").order_by(index="id").run(conn))
-    done(conn)
+    add_vault(conn, f"file://{tmp_path}/vault")  # only now, or a restore would fall back to an earlier backup
     leader, behind = cluster.leader(), cluster.followers()[0]  # a busy machine may have caused an election
     conn = leader.connect()
     behind.kill()

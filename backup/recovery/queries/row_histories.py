@@ -12,9 +12,11 @@ from __future__ import annotations
 
 import dataclasses
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from heapq import merge
 from itertools import chain, groupby
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 
@@ -37,7 +39,7 @@ from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_images
 from rewinddb.backup.recovery.reading.row_versions import RowVersions, VersionReader
-from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, Write, write_position
+from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, InPlaceRestore, Write, write_position
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
@@ -110,9 +112,13 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
             return
         found, matchers = replace(found, checked=checked), checked.matchers(names)
     pipe.send(replace(found, sole=sole if sole and not request.filter.where else msgspec.UNSET))
+    families = targets.replacements.families(targets.tables, request.successors)
+    rewrites = {
+        at: [one for one in targets.replacements.rewrites if one.table_id in families[at].table_ids] for at in families
+    }
     rows = VersionReader(
         span,
-        targets.replacements.families(targets.tables, request.successors),
+        families,
         first,
         targets.touched,
         is_target=_among(iter(targets.positions)),
@@ -121,7 +127,11 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
         progress=lambda phase, done, total: pipe.step("rows", done, total) if phase == "writes" else None,
     )
     remaining = (row for row in rows if request.done is None or row[:2] > request.done)
-    histories = ((row, _history(row, targets.units, request.selection, matchers.get(row.family))) for row in remaining)
+    marked = (
+        row._replace(writes=_with_rewrites(row, rewrites[row.family])) if rewrites[row.family] else row
+        for row in remaining
+    )
+    histories = ((row, _history(row, targets.units, request.selection, matchers.get(row.family))) for row in marked)
     with rejecting_malformed_effects(), reporting_damaged_images():
         send_chunks(pipe, request.scratch, _chunks(histories))
 
@@ -206,6 +216,15 @@ def _among(positions: Iterator[int]) -> Callable[[Write], bool]:
         return following == write.position
 
     return is_target
+
+
+def _with_rewrites(row: RowVersions, rewrites: Sequence[InPlaceRestore]) -> Iterator[Write]:
+    """Adds the restores that wrote only rows. They also discard the writes to a row that add up to nothing."""
+    marks = (Write(row.family, row.key, write_position(one.log_index, 0) - 1, restore=one) for one in rewrites)
+    last = row.before
+    for write in merge(row.writes, marks, key=attrgetter("position")):
+        last = write.row = write.row if write.table_id else last
+        yield write
 
 
 def _history(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Final
+from typing import Any, Final
 
 from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
 from rewinddb.backup.recovery.reading.row_versions import TableFamily
@@ -16,9 +16,13 @@ RESTORES: Final = "restores"
 
 
 class TableReplacements:
-    """Collects the tables and in-place restores seen while reading the log."""
+    """Collects the tables and in-place restores seen while reading the log.
+
+    `rewrites` has the restores of whole tables that wrote only rows, and left each table its ID.
+    """
 
     def __init__(self) -> None:
+        self.rewrites: list[InPlaceRestore] = []
         self._tables: dict[int, tuple[str, str]] = {}  # table ID -> (UUID, primary key)
         self._restores: list[InPlaceRestore] = []
         self._unfinished = 0  # position of the first restore whose job has not ended
@@ -42,6 +46,7 @@ class TableReplacements:
                 unfinished = self._restores[self._unfinished :]
                 self._restores[self._unfinished :] = [one._replace(source_index=source_index) for one in unfinished]
                 self._unfinished = len(self._restores)
+                self._add_rewrite(change.document, entry.log_index, catalog)
 
     def families(self, table_ids: Iterable[int], successors: Mapping[str, int]) -> dict[int, TableFamily]:
         """Returns each table's family under its lowest ID in `table_ids`. `successors` maps UUIDs to current IDs."""
@@ -62,6 +67,11 @@ class TableReplacements:
                 found[table_id] = TableFamily(family, tuple(restore for _, restore in of_family))
                 assigned |= family
         return found
+
+    def _add_rewrite(self, job: Mapping[str, Any], log_index: int, catalog: Catalog) -> None:
+        if job.get("rewritten") and not job.get("dry_run") and not job.get("where"):
+            tables = (one for one in catalog.tables.values() if catalog.name_of(one) in job["restored"])
+            self.rewrites += [InPlaceRestore(log_index, one.table_id, job["log_index"]) for one in tables]
 
     def _add_table(self, table_id: int, catalog: Catalog) -> bool:
         """Returns whether the table is visible for the first time."""

@@ -94,7 +94,6 @@ class WritesFilter:
     user: str | None = None
     address: str | None = None
     key: bytes | None = None
-    where: tuple[Condition, ...] = ()
     is_each: bool = False
     largest: bool = False
     limit: int = 1000
@@ -105,6 +104,7 @@ class WritesFilter:
     shapes: frozenset[tuple[str, str]] = frozenset()
     counts_jobs: bool = False
     readable_since: dict[str, int] = field(default_factory=dict)
+    where: tuple[Condition, ...] = ()
 
     @property
     def hides_rows(self) -> bool:

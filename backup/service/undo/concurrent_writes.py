@@ -13,8 +13,11 @@ from typing import Final
 
 import msgspec
 
+from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.service.recent_writes import RecentEntries, RecentLog
+from rewinddb.backup.service.restore.request import RESTORES
 from rewinddb.model.effect import payload_row_changes
+from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
 from rewinddb.server.jobs.scratch import require_more_room
 
@@ -61,7 +64,10 @@ class ConcurrentWrites:
     def _add(self, entries: Iterable[tuple[int, bytes]], pending_keys: Mapping[int, bytes]) -> None:
         rows: dict[tuple[int, bytes], _Written] = {}
         for _, payload in entries:
+            is_restore = any(put.document.get("rewritten") for put in logged_documents(payload, RESTORES.name))
             for table_id, key, row in payload_row_changes(payload, pending_keys):
+                if is_restore:
+                    raise RewindError("A table was restored while the undo ran.", "Run the undo again.")
                 self.written_tables.add(table_id)
                 if key <= pending_keys[table_id]:
                     continue

@@ -97,6 +97,8 @@ def test_summary_fields(past: ScriptedHistory) -> None:
         "log_index": 0,
         "changes": 5,
         "unreachable": [],
+        "checked": None,
+        "refusal": "",
         "leftovers": [],
         "more_leftovers": 0,
         "written_keys": [],

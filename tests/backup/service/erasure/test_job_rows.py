@@ -4,12 +4,13 @@ import pytest
 
 from rewinddb.backup.recovery.queries.undo_targets import UndoneQuery
 from rewinddb.backup.service.erasure.job_rows import scrub_jobs
-from rewinddb.backup.service.restore.request import RESTORES, RestoreJob
+from rewinddb.backup.service.restore.request import RESTORES, RefusedRow, RestoreJob
 from rewinddb.backup.service.undo.request import UNDOS, FieldSample, UndoJob, WrittenValue
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import KeyDigests
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.provenance import TableRecord
+from rewinddb.model.row_conditions import MovedRow
 from rewinddb.server.jobs.documents import Timestamp
 
 TABLE, KEY, VALUE = "shop.people", "person-7", '"person-7@example.org"'
@@ -23,19 +24,27 @@ SCRUBBED = {
         "written_values": [WRITTEN],
         "returned": [SAMPLE],
         "conflicts": [SAMPLE],
+        "where": [f"id={KEY}"],
+        "moved": [MovedRow(TABLE, KEY)],
     },
-    RestoreJob: {"keys": [KEY], "not_there": [KEY]},
+    RestoreJob: {
+        "keys": [KEY],
+        "not_there": [KEY],
+        "where": [f"id={KEY}"],
+        "moved": [MovedRow(TABLE, KEY)],
+        "refused": [RefusedRow(TABLE, KEY, "schema")],
+    },
 }
 # The manual says that an erasure does not cover error messages.
 COMMON = """id name state percent rows bytes rows_per_s requested requested_by requested_from started finished seconds
-    log_index error dry_run schedule attempt phase tables into warnings incomplete disk_bytes"""
+    log_index error dry_run schedule attempt phase tables into warnings incomplete disk_bytes moved_rows uncovered"""
 HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked
         skipped partly_skipped writes_before writes_after left_out fields in_conflict counters reverted source
-        equivalent_restore table_ids partly_reverted changed_tables not_written holds_rows""",
+        equivalent_restore table_ids partly_reverted changed_tables not_written holds_rows divided_queries""",
     RestoreJob: """to vault image history databases renames db_prefix db_suffix table_prefix table_suffix replace plan
-        restored revived unchanged moment not_in_step lines effects""",
+        restored revived unchanged moment not_in_step lines effects rewritten query refused_rows""",
 }
 
 

@@ -10,7 +10,6 @@ from twisted.internet.defer import DeferredLock
 from rewinddb.backup.service.erasure.request import ERASURES, erasures_table
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.features import ERASURE
-from rewinddb.model.keys import primary_key_bytes
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.queue import JobQueue
 from tests.reql.conftest import SmallWorld
@@ -29,13 +28,13 @@ def follower(keys: dict[str, list[bytes]]) -> SmallWorld:
 
 
 def test_keys_stay_out_of_the_document() -> None:
-    keys: dict[str, list[bytes]] = {}
+    keys = {}
     world = follower(keys)
     assert world.run(INSERT)["inserted"] == 1
     stored = world.machine.catalog.documents(ERASURES.name)["e"]
     assert stored["key_count"] == 1
     assert "erika" not in str(stored)
-    assert keys == {"e": [primary_key_bytes("erika")] * 2}
+    assert keys["e"].keys == ("erika", "erika")
 
 
 def test_erasure_is_refused_while_the_gate_is_closed() -> None:

@@ -64,6 +64,7 @@ class DirectData:
         self.fail_at: int | None = None
         self.index_ready = self.machine.store.index_ready
         self.index_progress = self.machine.store.index_progress
+        self.get_pending = self.machine.store.get
         self.writing = gate_before(self).writing
         self.catalog_lock = CatalogLock(self)
 

@@ -147,7 +147,7 @@ def test_an_undo_fails_if_its_table_is_restored_while_it_runs(world):
     world.launcher.hanging.add("read_row_histories")
     world.ask(UNDOS.insert({"id": "u", "query": world.wrong}))
     [worker] = world.until(lambda: world.launcher.of("read_row_histories"))
-    restore_in_place(world)
+    restore_in_place(world, f"index:{world.wrong}")
     rows = world.rows("items")
     world.launcher.hanging.clear()
     worker.send(None)
