@@ -59,6 +59,7 @@ nav:
       - Damaged storage: docs/storage-damage.md
       - Standby and failover: docs/standby.md
       - Disaster recovery: docs/disaster-recovery.md
+      - Repair one customer or one request: docs/customers.md
       - Erase rows from the past: docs/erasure.md
   - Operate:
       - Deployment: docs/deployment.md

@@ -174,6 +174,7 @@ export interface DiffReport {
   tables: TableReport[];
   older_tables: number;
   not_in_step?: GapReport[];
+  uncovered?: string[];
   restricted?: boolean;
 }
 
@@ -276,6 +277,10 @@ export interface ErasureJob {
   remains: Remainder[];
   lost_since: Timestamp | null;
   warnings: string[];
+  where?: string[];
+  moved?: MovedRow[];
+  moved_rows?: number;
+  uncovered?: string[];
 }
 
 export interface EventRow {
@@ -587,6 +592,11 @@ export interface MemberRow {
   disk?: DiskRow;
 }
 
+export interface MovedRow {
+  table: string;
+  key: unknown;
+}
+
 export interface PermissionRow {
   database?: string;
   id: string[];
@@ -660,6 +670,12 @@ export interface RateHistoryRow {
   written_docs_per_sec: number[];
 }
 
+export interface RefusedRow {
+  table: string;
+  key: unknown;
+  constraint: string;
+}
+
 export interface Remainder {
   where: string;
   what: string;
@@ -725,6 +741,14 @@ export interface RestoreJob {
   not_there?: unknown[];
   into?: string;
   disk_bytes?: number;
+  where?: string[];
+  rewritten?: boolean;
+  query?: string;
+  moved?: MovedRow[];
+  moved_rows?: number;
+  refused?: RefusedRow[];
+  refused_rows?: number;
+  uncovered?: string[];
 }
 
 export interface ReverseStatus {
@@ -1091,6 +1115,11 @@ export interface UndoJob {
   conflicts: FieldSample[];
   counters?: Record<string, number>;
   warnings: string[];
+  where?: string[];
+  moved?: MovedRow[];
+  moved_rows?: number;
+  uncovered?: string[];
+  divided_queries?: number;
   holds_rows?: boolean;
   done: [number, string] | null;
   reverted?: string;
@@ -1226,6 +1255,7 @@ export interface WritesReport {
   unknown?: string[];
   unknown_origin?: number;
   jobs?: Record<string, number>;
+  uncovered?: string[];
   restricted?: boolean;
 }
 

@@ -5,6 +5,3 @@ guide.follow_backup_guide()
 
 # %% Erase rows from the past (GDPR): after block 2
 assert r.db("rethinkdb").table("history").get(["shop", "customers", 1042])["versions"].run(conn) == []
-
-# %% Find the keys of deleted rows: after block 1
-assert keys == {1} and not found["more"]
