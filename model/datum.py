@@ -201,15 +201,16 @@ def _refuse(value: Any) -> Any:
 _text: Final = msgspec.json.Encoder().encode  # same output as orjson, and four times as fast for strings with quotes
 
 
-def dumps(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
+def dumps(datum: Datum, pace: MaybeYield = never_yield, edited: Datum = None) -> bytes:
     """Encodes JSON with sorted keys, as sent to drivers and stored in rows. The text has no spare capacity.
 
-    Extrema raise ReqlQueryLogicError, more than 1024 levels ReqlResourceLimitError.
+    For `edited`, see `check_json_size`. Extrema raise ReqlQueryLogicError, more than 1024 levels
+    ReqlResourceLimitError.
     """
     if datum.__class__ is str:
         return _text(datum)
     if CHECK_JSON_SIZE.get():
-        check_json_size(datum, pace)
+        check_json_size(datum, pace, edited)
     try:
         return compact_copy(orjson.dumps(datum, option=orjson.OPT_SORT_KEYS))
     except TypeError:

@@ -25,9 +25,14 @@ CHECK_JSON_SIZE: Final[ContextVar[bool]] = ContextVar("careful", default=False)
 """Whether the running query has functions, and so may produce shared substructures."""
 
 
-def check_json_size(datum: Datum, pace: MaybeYield = never_yield) -> None:
-    """Raises ReqlResourceLimitError for a datum whose text would be too long."""
-    if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(datum, MAX_TEXT_BYTES, pace):
+def check_json_size(datum: Datum, pace: MaybeYield = never_yield, edited: Datum = None) -> None:
+    """Raises ReqlResourceLimitError for a datum whose text would be too long.
+
+    `edited` is an object of which the datum is a new version, and whose text is far below the limit. The fields that
+    both share need not be visited.
+    """
+    unknown = datum if edited is None else {name: one for name, one in datum.items() if edited.get(name) is not one}
+    if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(unknown, MAX_TEXT_BYTES, pace):
         check_size(_size(datum, {}, pace))
 
 

@@ -134,6 +134,12 @@ class SessionRunner(QueryEntryPoint):
         """Queries so far."""
         return self.inline_count + (0 if self.session is None else self.session.serial)
 
+    @property
+    def all_writes(self) -> int:
+        """Write queries so far, including those that are still running."""
+        contexts = () if self.session is None else (self._context, self._noreply_context)
+        return self.write_count + sum(context.fiber_writes for context in contexts)
+
     def _open_session(self, login: Login, one_at_a_time: bool, returns_empty_batches: bool) -> Session:
         clients, user = self.clients, login.user
         clients.users.entered(user)

@@ -387,7 +387,7 @@ class RocksEngine(RocksReader):
         batch = WriteBatch(raw_mode=True)
         for low, high in changes.ranges:
             batch.delete_range(low, high)
-        for key, value in changes.rows.items():
+        for key, value in sorted(changes.rows.items()):  # the memtable then finds each place near the last
             if value is None:
                 del batch[key]
             else:

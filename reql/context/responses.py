@@ -215,6 +215,7 @@ class QueryContext:
         "client",
         "connection_id",
         "deadline",
+        "fiber_writes",
         "fibers",
         "login",
         "needs_fiber",
@@ -241,6 +242,7 @@ class QueryContext:
         self.address = address
         self.client = (SERVER_USER, "") if address == SERVER_ADDRESS else (user, address[0])  # the writer in the log
         self.queries: Any = None  # the evaluator's state for this client's writes
+        self.fiber_writes = 0  # the writes that have begun, except those that ended in a `DeferredResponse`
         self.connection_id = connection_id
         self.fibers = fibers
         self.deadline = deadline

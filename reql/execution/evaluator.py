@@ -67,7 +67,7 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_at_path
 from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES, parse_query
 from rewinddb.reql.syntax.query_tags import TAGS_MARKER, TaggedParameters, pop_tags, split_tags, with_tags
-from rewinddb.reql.syntax.query_templates import QueryTemplates
+from rewinddb.reql.syntax.query_templates import QueryTemplates, may_write_one_row
 from rewinddb.reql.syntax.query_text import ShapeTexts
 from rewinddb.reql.syntax.registry import ROOT_TERMS, has_trait
 from rewinddb.reql.syntax.shapes import MAX_SHAPES, MAX_TOTAL_KEY_BYTES, ShapeKey, lift
@@ -110,12 +110,6 @@ MAX_CACHED_QUERIES: Final = 4000
 MAX_CLIENTS: Final = 200  # clients whose single-row write origins are cached
 MAX_TEXTS: Final = 500  # per client
 MAX_INLINE_QUERY_BYTES: Final = 512 << 10  # larger queries yield between parsing and execution
-
-# Prefixes of longer queries that may run inline: a write to a named table or to one of its rows.
-SINGLE_ROW_WRITE_PREFIXES: Final = (
-    b"[1,[%d,[[%d," % (Term.INSERT, Term.TABLE),
-    *(b"[1,[%d,[[%d,[[%d," % (change, Term.GET, Term.TABLE) for change in (Term.UPDATE, Term.REPLACE)),
-)
 
 
 class StreamCursor:
@@ -304,9 +298,12 @@ class ReqlEvaluator:
             shape, parameters = self._compiled(body, context)
         if shape.follows_noreply and shape.reads_applied_rows and connection_of(context) in self._unapplied.counts:
             self._world.data.confirm()
+        context.fiber_writes += shape.writes
         answer = self._run(shape, parameters, context, parts)
-        if context.noreply and isinstance(answer, DeferredResponse):
-            answer.begin = partial(self._unapplied.await_commit, connection_of(context), answer.begin)
+        if isinstance(answer, DeferredResponse):
+            context.fiber_writes -= shape.writes
+            if context.noreply:
+                answer.begin = partial(self._unapplied.await_commit, connection_of(context), answer.begin)
         return answer
 
     def _compiled(self, body: bytes, context: QueryContext) -> tuple[CompiledQuery, list[Any]]:
@@ -322,11 +319,7 @@ class ReqlEvaluator:
         """Runs a point get, short read or single-row write without a fiber if possible; see `Evaluator`."""
         if len(body) <= MAX_CACHED_QUERY_BYTES:
             parsed = self._cache.get(body) or self._find_compiled(body)
-        elif (
-            len(body) < MAX_INLINE_QUERY_BYTES
-            and body.startswith(SINGLE_ROW_WRITE_PREFIXES)
-            and self._world.data.can_write()
-        ):
+        elif len(body) < MAX_INLINE_QUERY_BYTES and may_write_one_row(body) and self._world.data.can_write():
             parsed = self._find_compiled(body)
         else:
             return None

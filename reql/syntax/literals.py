@@ -5,8 +5,11 @@ Invalid literals are left to the compiler, which knows the path to report.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any, Final
+
+import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
@@ -17,6 +20,8 @@ from rewinddb.reql.syntax.nodes import MISSING
 
 MAX_INT: Final = d.MAX_INT
 VALUES_PER_YIELD: Final = 1000
+_PTYPE_TEXT: Final = d.PTYPE_KEY.encode()
+_find_whole_float: Final = re.compile(rb"\.0[,}\]]").search  # those with an exponent are too large to become integers
 _DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
 
@@ -39,7 +44,7 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
         return MISSING
     term = raw[0]
     if term == _DATUM:
-        return _canonical(copy_json(raw[1]))
+        return raw[1] if _is_canonical(raw[1]) else _canonical(copy_json(raw[1]))
     if raw[1].__class__ is not list:
         return MISSING
     if term == _MAKE_ARRAY:
@@ -60,6 +65,15 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
         except ReqlError:
             return MISSING
     return MISSING
+
+
+def _is_canonical(value: Any) -> bool:
+    """Whether parsed JSON certainly needs no conversion. Encoding a row takes a fifth of the time of walking it."""
+    try:
+        text = orjson.dumps(value, option=orjson.OPT_STRICT_INTEGER)
+    except TypeError:  # a large integer, or deep nesting
+        return False
+    return value.__class__ is dict and _PTYPE_TEXT not in text and _find_whole_float(text) is None
 
 
 def _literal_object(raw: dict[str, Any], pace: MaybeYield) -> Any:

@@ -36,6 +36,12 @@ _split_write: Final = re.compile(
 ).fullmatch
 """Its groups are the start of an insert or else of a change by key, the two of `_KEY`, the document, and the rest."""
 
+may_write_one_row: Final = re.compile(
+    rb"(?!%b\[%d,)\[1,\[(?:%d|(?:%d|%d),\[\[%d),\[\[%d,"
+    % (_INSERT, Term.MAKE_ARRAY, Term.INSERT, Term.UPDATE, Term.REPLACE, Term.GET, Term.TABLE)
+).match
+"""Matches an insert into a named table, except one of an array, and a change of one of its rows."""
+
 
 class QueryTemplates(Generic[Shape]):
     """Wraps `parse`, which returns a query's compiled shape and its literals, or None if that is not compiled yet."""

@@ -30,7 +30,7 @@ from rewinddb.model.errors import (
 from rewinddb.model.json_size import MAX_TEXT_BYTES
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, lazy_row
-from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
+from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.commit import RowBatch, TableDropped
@@ -167,10 +167,10 @@ def check_row(primary_key: str, key: bytes, old: Any, new: Any, pace: MaybeYield
         raise ReqlQueryLogicError(f"Primary key `{primary_key}` cannot be changed (null -> {d.print_datum(new, pace)})")
 
 
-def stored_text(new: Any, pace: MaybeYield = never_yield) -> bytes:
-    """The row as it is stored; raises RethinkDB's errors for what cannot be written to disk."""
+def stored_text(new: Any, pace: MaybeYield = never_yield, edited: Any = None) -> bytes:
+    """The row as it is stored; raises RethinkDB's errors for what cannot be written to disk. See `d.dumps`."""
     try:
-        text = d.dumps(new, pace)
+        text = d.dumps(new, pace, edited)
     except ReqlError as error:
         if "r.minval" in error.message or "r.maxval" in error.message:
             raise ReqlQueryLogicError("`r.minval` and `r.maxval` cannot be written to disk.") from None
@@ -334,7 +334,7 @@ class RowWriter:
         new_text: bytes | None
         if (
             old_text
-            and len(old_text) >= MIN_LAZY_BYTES
+            and (len(old_text) >= MIN_LAZY_BYTES or update is delete_row)
             and hook is None
             and not self._stats.needs_datums
             and (updated := update_as_text(update, self._primary_key, old_text, pace))
@@ -350,7 +350,8 @@ class RowWriter:
                     new = self._apply_hook(hook, old, new)
                 if new is not None:
                     check_row(self._primary_key, key, old, new, pace)
-                    new_text = stored_text(new, pace)
+                    is_small = old_text and len(old_text) < MIN_LAZY_BYTES and len(new) < MIN_STEPWISE_ITEMS
+                    new_text = stored_text(new, pace, old if is_small else None)
                 else:
                     new_text = None
                 has_changed = is_changed(old, old_text, new, new_text, pace)

@@ -507,6 +507,9 @@ def _change_rows(
             if writer.is_full:
                 writer.flush()
     else:
+        if len(rows) >= MIN_PREFETCH_ROWS and writer.__class__ is RowWriter:
+            writer.prefetch(keys := [key for key, _ in rows])
+            writer.read_ahead(keys)
         for key, _ in rows:
             writer.write(key, rule)
             if writer.is_full:

@@ -186,10 +186,8 @@ class ServerPlacement:
             self._move_to_scanner(connection)
 
     def _move_to_scanner(self, connection: Any) -> None:
-        scanner = self._scanner()
-        if scanner is None or not isinstance(connection, Connection):
-            return
-        if connection.write_count * 2 <= connection.query_count:
+        is_reading = isinstance(connection, Connection) and connection.all_writes * 2 <= connection.query_count
+        if is_reading and (scanner := self._scanner()) is not None:  # that call counts as a need for readers
             connection.handoff_target = scanner.send_connection
 
     def surplus(self) -> list[Connection]:
@@ -203,7 +201,7 @@ class ServerPlacement:
             return []
         found: list[tuple[int, int, Connection]] = []
         for connection in driver_connections(self._clients.connections):
-            counts = connection.query_count, connection.write_count
+            counts = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.setdefault(connection, counts)
             if counts[0] - queries < SAMPLE_QUERIES:  # among many connections, each may send few queries per second
                 continue

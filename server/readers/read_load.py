@@ -70,7 +70,7 @@ class ReadLoadDetector:
         """How many connections have read and rarely written since the last call."""
         count = 0
         for connection in driver_connections(self._clients.connections):
-            now = connection.query_count, connection.write_count
+            now = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.get(connection, (0, 0))
             self._last_counts[connection] = now
             count += now[0] - queries > RARELY * (now[1] - writes)

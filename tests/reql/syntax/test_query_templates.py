@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.syntax.query_parser import parse_query
-from rewinddb.reql.syntax.query_templates import QueryTemplates
+from rewinddb.reql.syntax.query_templates import QueryTemplates, may_write_one_row
 from rewinddb.reql.syntax.shapes import lift
 
 DRIVER_FORMS = [
@@ -125,3 +125,10 @@ def test_later_writes_are_not_parsed(form):
     expected, parse.call_count = parse(body), 0
     assert templates.parse(body) == expected
     assert parse.call_count == 0
+
+
+@pytest.mark.parametrize("table", [b'[15,["t"]]', b'[15,[[14,["d"]],"t"]]'])
+def test_insert_of_an_array_is_not_tried_as_a_single_write(table):
+    assert may_write_one_row(b'[1,[56,[%b,{"a":[2,[1]]}]],{}]' % table)
+    assert may_write_one_row(b'[1,[53,[[16,[%b,1]],{"a":1}]],{}]' % table)
+    assert not may_write_one_row(b'[1,[56,[%b,[2,[{"a":1}]]]],{}]' % table)

@@ -23,7 +23,7 @@ class Counted(Connection):
     """A fake connection with query counts."""
 
     def __init__(self):
-        self.handoff_target = None
+        self.handoff_target = self.session = None
         self.handoff_state = "somebody who was served elsewhere"
         self.inline_count = self.others = self.write_count = 0
         self.is_idle = True
@@ -122,6 +122,14 @@ def test_scanning_connection_moves_to_the_scan_reader(clients):
         placement.on_long_scan(number)
     placement.on_long_scan(99)  # it has closed meanwhile
     assert (gets.handoff_target, scans.handoff_target, writes.handoff_target) == (None, send, None)
+
+
+def test_running_write_does_not_ask_for_a_reader(clients):
+    _, loading, _ = clients.connections.values()
+    loading.others, loading.session = 1, SimpleNamespace(serial=0)
+    loading._context, loading._noreply_context = SimpleNamespace(fiber_writes=1), SimpleNamespace(fiber_writes=0)
+    ServerPlacement(clients, lambda: pytest.fail("asking for the scan reader starts readers")).on_long_step(1)
+    assert loading.handoff_target is None
 
 
 def test_blocking_query_is_separated_from_others(clients, clock):

@@ -12,7 +12,7 @@ from rewinddb.server.readers.read_load import SUSTAINED_S, ReadLoadDetector
 class Counted(Connection):
     """A fake connection with query counts."""
 
-    query_count = write_count = 0
+    query_count = all_writes = 0
 
     def __init__(self):
         pass
@@ -32,7 +32,7 @@ def server():
         clock.advance(1)
         for driver, read, written in zip(drivers, reads, writes, strict=True):
             driver.query_count += read + written
-            driver.write_count += written
+            driver.all_writes += written
         return need.is_sustained(can_help, is_burst)
 
     return SimpleNamespace(second=second, need=need, clients=clients)
