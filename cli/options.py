@@ -178,6 +178,26 @@ where_option = click.option(
 )
 
 
+def _parse_tags(context: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str] | None:
+    tags: dict[str, str] = {}
+    for name, separator, value in (text.partition("=") for text in texts):
+        if not separator:
+            raise click.BadParameter(f"{name!r} is not of the form NAME=VALUE.")
+        if tags.setdefault(name, value) != value:
+            raise click.BadParameter(f"No write has two values of {name!r}. Run the command once for each.")
+    return tags or None
+
+
+tag_option = click.option(
+    "--tag",
+    "tags",
+    multiple=True,
+    metavar="NAME=VALUE",
+    callback=_parse_tags,
+    help="Only the writes of queries with this tag, such as those of one request. Several must all match.",
+)
+
+
 def same_server(*words: object) -> str:
     """Formats a command for the user to paste, with the connection options that the current one was given."""
     context, options = click.get_current_context(silent=True), []

@@ -18,7 +18,7 @@ from rewinddb.cli.click_classes import ANY_TABLE, PathArgument, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
 )
-from rewinddb.cli.options import client_options, pop_connection_params, same_server, where_option
+from rewinddb.cli.options import client_options, pop_connection_params, same_server, tag_option, where_option
 from rewinddb.cli.output import EXIT_CODES, Output, terminal_width
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
@@ -46,6 +46,7 @@ from rewinddb.operating_system.publishing import publish_file
 )
 @click.option("--key", "keys", multiple=True, metavar="KEY", help="Only writes to the row with this primary key.")
 @where_option
+@tag_option
 @click.option(
     "--field",
     "only_fields",
@@ -101,11 +102,11 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
         if (
             not queries
-            and flags["by"] is flags["address"] is None
+            and flags["by"] is flags["address"] is flags["tags"] is None
             and not ((flags["tables"] or flags["where"]) and flags["since"])
         ):
             raise BadSetting(
-                "Specify what to undo: a query ID, or --by or --address with --since.",
+                "Specify what to undo: a query ID, or --by, --address, --tag or --where with --since.",
                 "`rewinddb writes` lists the queries.",
             )
         if table := next((one for one in queries if re.fullmatch(r"[^\W\d][\w-]*\.[\w-]+", one)), None):
@@ -115,7 +116,12 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 f"give `--table {table}` with --by and --since.",
             )
         request |= RepairSelection.from_arguments(
-            queries=queries, user=flags["by"], address=flags["address"], tables=flags["tables"], where=flags["where"]
+            queries=queries,
+            user=flags["by"],
+            address=flags["address"],
+            tables=flags["tables"],
+            where=flags["where"],
+            tags=flags["tags"],
         ).as_fields()
         if keys:
             request["keys"] = resolve_keys(keys, "the selected writes", partial(_were_written, client, request))
@@ -153,6 +159,7 @@ def _were_written(client: AdminClient, request: Row, keys: Sequence[Any]) -> lis
 def _previewed_arguments(row: Row, keys: tuple[str, ...], file: Path | None) -> Iterator[object]:
     """Yields the arguments that select what a preview did. Its row has the times as the server resolved them."""
     values = {**row, "by": row["user"], "keys": list(keys), "file": file, "dry_run": None}
+    values["tags"] = [f"{name}={value}" for name, value in row.get("tags", {}).items()]
     yield from row["queries"]
     for option in undo.params:
         value = values.get(str(option.name))

@@ -12,6 +12,7 @@ HISTORY_PERMISSION: Final = "the history permission"
 SCHEMAS: Final = "schemas"
 SWITCHOVER: Final = "demote and promote"
 TAGS: Final = "tags"
+WHERE: Final = "where"
 
-NEW_FEATURES: Final = (TAGS,)
-"""Those that the previous release lacks. They change no rows, so they do not endanger the rollback of a cutover."""
+NEW_FEATURES: Final = (TAGS, WHERE)
+"""Those that the previous release lacks. Each is also a field of jobs. They do not endanger a cutover's rollback."""

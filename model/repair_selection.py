@@ -17,12 +17,13 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
 from rewinddb.model.row_conditions import Condition, parse_conditions
 from rewinddb.model.selection import TableName, parse_name
+from rewinddb.model.tags import Tags, checked_tags
 
 MAX_QUERIES: Final = 1000
 LISTS: Final = {"databases": "database", "tables": "table", "keys": "key", "queries": "query"}
 """The selectors that take several values, each with the field for a single one."""
 
-SELECTORS: Final = (*LISTS, *LISTS.values(), "user", "address", "where")
+SELECTORS: Final = (*LISTS, *LISTS.values(), "user", "address", "where", "tags")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,7 +34,7 @@ class RepairSelection:
         names: tables and databases.
         keys: primary keys.
         where: the conditions, of which a row must meet one.
-        queries, user, address: select writes.
+        queries, user, address, tags: select writes. A write must have all of the tags.
     """
 
     names: tuple[TableName, ...] | None = None
@@ -42,6 +43,7 @@ class RepairSelection:
     queries: tuple[QueryId, ...] | None = None
     user: str | None = None
     address: str | None = None
+    tags: Tags | None = None
 
     @classmethod
     def parse(cls, fields: Mapping[str, Any], max_keys: int = 1) -> RepairSelection:
@@ -69,10 +71,11 @@ class RepairSelection:
             queries=tuple(dict.fromkeys(map(QueryId.parse, queries))) or None,
             user=_text(fields, "user"),
             address=_text(fields, "address"),
+            tags=_tags(fields["tags"]) if "tags" in fields else None,
         )
 
     @classmethod
-    def from_arguments(cls, **given: Sequence[Any] | str | None) -> RepairSelection:
+    def from_arguments(cls, **given: Sequence[Any] | Tags | str | None) -> RepairSelection:
         """Like `parse`, for the command line, where an option that was not given is None or ()."""
         fields = {name: list(value) if isinstance(value, tuple) else value for name, value in given.items()}
         present = {name: value for name, value in fields.items() if value not in (None, [])}
@@ -101,6 +104,7 @@ class RepairSelection:
             "queries": list(map(str, self.queries or ())),
             "user": self.user,
             "address": self.address,
+            "tags": self.tags,
         }
         return {name: value for name, value in fields.items() if value}
 
@@ -125,6 +129,12 @@ def _texts(fields: Mapping[str, Any], name: str) -> list[str]:
     if not all(isinstance(value, str) for value in values):
         raise BadSetting(f"`{name}` must be a list of names.")
     return values
+
+
+def _tags(given: Any) -> Tags:
+    if given == {} or "" in (tags := checked_tags(given)).values():
+        raise BadSetting("`tags` or one of its values is empty.", "Give it a value, or leave it out.")
+    return tags
 
 
 def _text(fields: Mapping[str, Any], name: str) -> str | None:

@@ -299,7 +299,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     if from_ms > to_ms or (first is not None and last is not None and first > last):
         raise ReqlOpFailedError("The range of `writes` must be two recovery targets, the earlier one first.")
     fields = RowParser("writes", options)
-    selection = fields.selection("tables", "key", "where", "user", "address")
+    selection = fields.selection("tables", "key", "where", "user", "address", "tags")
     found = WritesFilter(
         from_ms,
         to_ms,
@@ -308,7 +308,8 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         address=selection.address,
         key=primary_key_bytes(selection.keys[0]) if selection.keys else None,
         where=selection.where or (),
-        is_each=fields.flag("each", default=False),
+        tags=selection.tags or {},
+        is_each=fields.flag("each", default=False) or bool(selection.tags),
         largest=fields.flag("largest", default=False),
         folds=fields.flag("fold", default=False),
         counts_jobs=fields.flag("count_jobs", default=False),
@@ -317,7 +318,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
     )
     fields.end()
     if found.folds and (found.is_each or found.largest):
-        raise ReqlOpFailedError("`fold` cannot be combined with `each` or `largest`.")
+        raise ReqlOpFailedError("`fold` cannot be combined with `each`, `largest` or `tags`.")
     if selection.keys and selection.only_table is None:
         raise ReqlOpFailedError("`key` requires exactly one table in `tables`.")
     return found

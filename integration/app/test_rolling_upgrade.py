@@ -101,7 +101,7 @@ def test_member_goes_back_before_the_last_one_is_upgraded(tmp_path, previous):
             assert member.process.stop() == 0
             cluster.make_leader(member.start(command=command))
             r.table("t").insert({}).run(conn := member.connect())
-            with pytest.raises(r.ReqlError, match=r"Cannot use tags while|Unrecognized global optional argument"):
+            with pytest.raises(r.ReqlError, match=r"Cannot use `tags` while|Unrecognized global optional argument"):
                 r.table("t").insert({}).run(conn, tags={"request": "1"})
             assert r.table("t").count().run(conn) == count
 

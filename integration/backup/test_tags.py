@@ -1,5 +1,7 @@
 """Tags reach the history through every path of a write, and leave it with an erased row."""
 
+import re
+import shlex
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -7,9 +9,10 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.byte_search import files_with
+from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS, readers_of
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
@@ -49,6 +52,42 @@ def test_concurrent_requests_keep_their_tags_through_readers_and_followers(tmp_p
         assert len(versions) == 41 and tags_of(conn, 2) == tags_of(conn, 3) == [None, {"request": "e"}]
 
 
+def test_request_is_undone_by_the_printed_command(server, conn):
+    def cli(*words, expect=0):
+        result = run_cli(*words, "-c", f"127.0.0.1:{server.port}", expect=expect)
+        return " ".join((result.stdout + result.stderr).split())
+
+    notes, mine = r.table("notes"), {"request": "a b=$c", "user": "ann"}
+    r.table_create("notes").run(conn)
+    notes.insert([{"id": key, "n": 0} for key in range(4)]).run(conn, tags=mine)
+    since = moment(conn)
+    for key, tags in enumerate([mine, {"request": "other", "user": "ann"}, None, mine]):
+        notes.get(key).update({"n": 1}).run(conn, tags=tags)
+    assert cli("writes", "--tag", "request=a b=$c").count('tags: request="a b=$c" user=ann') == 3
+    assert "is empty" in cli("undo", "--tag", "request=", "--since", since, expect=(1, 2))
+    assert "NAME=VALUE" in cli("undo", "--tag", "request", "--since", since, expect=2)
+    assert "requires `--since`" in cli("undo", "--tag", "user=ann", expect=(1, 2))
+    assert "No write of that period" in cli("undo", "--tag", "user=bob", "--since", since, expect=1)
+    with pytest.raises(r.ReqlError, match="is empty"):
+        SYSTEM.table("writes").get(["-1h", "latest", {"tags": {}}]).run(conn)
+    preview = cli("undo", "--tag", "user=ann", "--tag", "request=a b=$c", "--since", since, "--dry-run")
+    assert "with these tags wrote outside this selection: 4 rows before it" in preview
+    run_cli(*shlex.split(re.search(r"To carry this out: rewinddb (.*?--since \S+ --until \S+.* -c \S+)", preview)[1]))
+    assert notes.order_by("id")["n"].run(conn) == [0, 1, 1, 0]
+
+
+def test_user_undoes_only_their_own_tagged_writes(server, conn):
+    posts, since = r.table("posts"), moment(conn)
+    r.table_create("posts").run(conn)
+    SYSTEM.table("users").insert({"id": "app", "password": False}).run(conn)
+    posts.grant("app", {"read": True, "write": True}).run(conn)
+    with r.connect("127.0.0.1", server.port, user="app") as own:
+        for key, writer in enumerate((own, conn)):
+            posts.insert({"id": key}).run(writer, tags={"request": "shared"})
+        done(own, "undos", tags={"request": "shared"}, since=since)
+    assert list(posts.run(conn)) == [{"id": 1}]
+
+
 def test_running_query_shows_its_label_and_tags(conn):
     info = SYSTEM.table("jobs").filter({"type": "query"})["info"][0].run(conn, query_label="who", tags={"user": "ann"})
     assert (info["label"], info["tags"]) == ("who", {"user": "ann"})
@@ -61,10 +100,12 @@ def test_tags_are_erased_with_the_rows_that_have_them(start, tmp_path):
         r.table_create("tasks").run(conn)
         add_vault(conn, (tmp_path / "vault").as_uri())
         done(conn)
+        since = moment(conn)
         TASKS.insert([{"id": "ann"}, {"id": "bob"}]).run(conn, tags={"request": "both-rows"})
         TASKS.get("ann").update({"n": 1}).run(conn, tags={"user": "ann@example.com"})
         shipped(conn)
         assert files_with(["ann@example.com"], tmp_path / "vault")
+        done(conn, "undos", tags={"user": "ann@example.com"}, since=since, dry_run=True)
         done(conn, "erasures", table="test.tasks", key="ann")
         listed = SYSTEM.table("writes").get(["-1h", "latest", {"each": True}]).run(conn)
         assert "ann@example.com" not in str(listed) and tags_of(conn, "bob") == [{"request": "both-rows"}]

@@ -30,16 +30,16 @@ _split_get: Final = re.compile(
 """Its groups are the text before the key, the two of `_KEY`, and the text after it."""
 
 _INSERT: Final = rb"(\[1,\[%d,\[%b,)" % (Term.INSERT, _TABLE)
-_CHANGE: Final = rb"(\[1,\[(?:%d|%d),\[\[%d,\[%b,)%b\]\]," % (Term.UPDATE, Term.REPLACE, Term.GET, _TABLE, _KEY)
+_CHANGE_OF_GET: Final = rb"\[1,\[(?:%d|%d),\[\[%d," % (Term.UPDATE, Term.REPLACE, Term.GET)
+_CHANGE: Final = rb"(%b\[%b,)%b\]\]," % (_CHANGE_OF_GET, _TABLE, _KEY)
 _split_write: Final = re.compile(
     rb'(?s)(?:%b|%b)(\{.*\})(\]\](?:,\{(?:"db":%b)?\})?\])' % (_INSERT, _CHANGE, _DB)
 ).fullmatch
 """Its groups are the start of an insert or else of a change by key, the two of `_KEY`, the document, and the rest."""
 
-may_write_one_row: Final = re.compile(
-    rb"(?!%b\[%d,)\[1,\[(?:%d|(?:%d|%d),\[\[%d),\[\[%d,"
-    % (_INSERT, Term.MAKE_ARRAY, Term.INSERT, Term.UPDATE, Term.REPLACE, Term.GET, Term.TABLE)
-).match
+_ANY_INSERT: Final = rb"(?!%b\[%d,)\[1,\[%d,\[\[%d," % (_INSERT, Term.MAKE_ARRAY, Term.INSERT, Term.TABLE)
+_ANY_CHANGE: Final = rb"%b\[\[%d," % (_CHANGE_OF_GET, Term.TABLE)
+may_write_one_row: Final = re.compile(b"%b|%b" % (_ANY_INSERT, _ANY_CHANGE)).match
 """Matches an insert into a named table, except one of an array, and a change of one of its rows."""
 
 

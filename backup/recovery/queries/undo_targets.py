@@ -59,6 +59,7 @@ from rewinddb.model.origin import (
 from rewinddb.model.row_conditions import Condition
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import SCHEMA
+from rewinddb.model.tags import Tags, has_tags
 from rewinddb.server.jobs.messages import Event
 
 if TYPE_CHECKING:
@@ -79,10 +80,10 @@ class NotInLog(RewindError):
 
 @dataclass(frozen=True, slots=True)
 class UndoFilter:
-    """Selects the writes to undo: by query ID, or by user and/or address between two times.
+    """Selects the writes to undo: by query ID, or by user, address and tags between two times.
 
     Attributes:
-        address, from_ms, to_ms: these also narrow the IDs in `names`.
+        address, tags, from_ms, to_ms: these also narrow the IDs in `names`.
         tables, keys: only writes to these tables or databases, and to these rows.
         table_uuids: the tables that have one of those names now, and those that they replaced.
         where: selects among the rows. That is left to the readers of their histories.
@@ -101,6 +102,7 @@ class UndoFilter:
     owner: str | None = None
     atomic_rows: int = 0
     where: tuple[Condition, ...] = ()
+    tags: Tags = field(default_factory=dict)
 
     @property
     def first_index(self) -> int:
@@ -241,7 +243,10 @@ class UndoTargets:
         self._ranges = [name for name in undo_filter.names if name.last]
         self._origins: dict[QueryId, Hashable] = {}  # the origin or shape of the first query of each range
         self._is_narrowed = bool(undo_filter.names) and (
-            undo_filter.address is not None or undo_filter.from_ms > 0 or undo_filter.to_ms < sys.maxsize
+            undo_filter.address is not None
+            or bool(undo_filter.tags)
+            or undo_filter.from_ms > 0
+            or undo_filter.to_ms < sys.maxsize
         )
         self._period_entries = range(0)  # from the first to the latest entry in the period that an ID covers
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
@@ -249,7 +254,7 @@ class UndoTargets:
         self._packed: set[Hashable] = set()  # IDs that wrote packed rows
         self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
         self._shapes: set[tuple[str, str]] = set()  # of the summaries
-        self._similar = ShapeFilter(self._shapes, self.tables, undo_filter.address, undo_filter.keys)
+        self._similar = ShapeFilter(self._shapes, self.tables, undo_filter.address, undo_filter.keys, undo_filter.tags)
         self._first: tuple[int, int, int] | None = None  # the fields of a `Boundary`
         self._last = (0, 0, 0)
         self._named = self._named_between = 0  # similar writes of selected queries: so far, and up to the last target
@@ -271,6 +276,7 @@ class UndoTargets:
                 corrections=self._corrections,
                 only=self._may_have_targets,
                 needs=self._may_be_targets,
+                tags=None if self._filter.names else self._filter.tags,
                 users=None if self._filter.names or self._filter.user is None else [self._filter.user],
                 progress=lambda log_index: progress("log", max(log_index - begin, 0), last_index - begin),
             ).read(span.base.log_index + 1, span.last_index)
@@ -413,8 +419,10 @@ class UndoTargets:
         return not (self._filter.keys or self._filter.where) and (not tables or is_named)
 
     def _is_within(self, part: QueryEffects, entry: ScannedEntry, catalog: Catalog) -> bool:
-        """Whether writes that an ID covers have the filter's address and period. Records divided queries."""
+        """Whether writes that an ID covers have the filter's address, tags and period. Records divided queries."""
         undo_filter, entries = self._filter, self._period_entries
+        if not has_tags(part.tags, undo_filter.tags):
+            return False
         is_within = undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms
         attribution = attribute(part.origin, None, undo_filter.address)
         if attribution is Attribution.UNKNOWN and is_within:
@@ -467,7 +475,7 @@ class UndoTargets:
                 if self._origins.get(name) == origin and name.covers(part.query):
                     names = [*names, name]
             return names
-        if not undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms:
+        if not (undo_filter.from_ms <= entry.time_ms <= undo_filter.to_ms and has_tags(part.tags, undo_filter.tags)):
             return ()
         attribution = attribute(part.origin, undo_filter.user, undo_filter.address)
         if attribution is Attribution.UNKNOWN:

@@ -10,7 +10,7 @@ import logging
 import sys
 from collections.abc import Collection, Iterable, Sequence, Set
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from msgspec import Struct
@@ -21,7 +21,6 @@ from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_eff
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
-from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import decode_stored
 from rewinddb.model.effect_types import SingleRowEffect
@@ -29,6 +28,7 @@ from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import Origin, OriginReader, QueryEffects
+from rewinddb.model.tags import Tags, has_tags
 from rewinddb.server.jobs.pipe import SimplePipe
 
 if TYPE_CHECKING:
@@ -58,21 +58,33 @@ class UnselectedWrites(Struct, frozen=True, kw_only=True):
 
 @dataclass(frozen=True, slots=True)
 class ShapeFilter:
-    """Recognizes the writes of some shapes (user and query text) to some tables. Empty `keys` stand for all."""
+    """Recognizes the writes of some shapes (user and query text) to some tables. Empty `keys` stand for all.
+
+    With `tags`, it instead recognizes all that the users of those shapes wrote with these tags, to any table.
+    """
 
     shapes: Set[tuple[str, str]]
     table_ids: Collection[int]
     address: str | None
     keys: Set[bytes]
+    tags: Tags = field(default_factory=dict)
 
-    def has_origin(self, origin: Origin) -> bool:
-        return origin.shape in self.shapes and self.address in (None, origin.address)
+    def has_table(self, table_id: int) -> bool:
+        return bool(self.tags) or table_id in self.table_ids
+
+    def _is_alike(self, origin: Origin, tags: Tags | None) -> bool:
+        if self.tags:
+            return has_tags(tags, self.tags) and any(user == origin.user for user, _ in self.shapes)
+        return origin.shape in self.shapes
 
     def count(self, part: QueryEffects) -> int:
-        if not isinstance(part.origin, Origin) or not self.has_origin(part.origin):
+        origin = part.origin
+        if not (
+            isinstance(origin, Origin) and self.address in (None, origin.address) and self._is_alike(origin, part.tags)
+        ):
             return 0
         return sum(
-            one.table_id in self.table_ids and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
+            self.has_table(one.table_id) and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
             for one in SingleRowEffect.among(part.effects)
         )
 
@@ -132,7 +144,8 @@ class UnselectedSearch:
         self._corrections = corrections
         self._before, self._during, self._after = _Tally(), _Tally(), _Tally()
         # An entry spells out the origins of its writes, so most entries need no decoding.
-        self._words = {(text if len(shapes.shapes) <= MAX_TEXTS else user).encode() for user, text in shapes.shapes}
+        has_texts = len(shapes.shapes) <= MAX_TEXTS and not shapes.tags
+        self._words = {(text if has_texts else user).encode() for user, text in shapes.shapes}
 
     def read(
         self, log: Log, last_index: int, progress: Progress, *, is_whole: bool
@@ -144,7 +157,8 @@ class UnselectedSearch:
         reader = SummaryReader(
             log=log,
             corrections=self._corrections,
-            only=rows_of(shapes.table_ids).needs,
+            only=lambda run: any(map(shapes.has_table, run.tables)),
+            tags=shapes.tags,
             needs=lambda columns: (columns.log_index == first.log_index) | (columns.log_index == last.log_index),
             on_records=None if shapes.keys else self._count_records,
             keys=shapes.keys,

@@ -30,12 +30,15 @@ from rewinddb.backup.recovery.reading.query_scan import (
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
+from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.plan import NoBaseImage, StopPoint
+from rewinddb.backup.vaults.format.row_filter import RowFilter
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target, resolve_stop, table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, DROPPED, INDEX, TABLE, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect import Effect, written_tables
+from rewinddb.model.effect import Effect, decode_stored, written_tables
 from rewinddb.model.effect_types import AlterTable, CreateTable, PutRows, RenameDatabase, SingleRowEffect, named
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
@@ -55,6 +58,7 @@ from rewinddb.model.row_conditions import Condition
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
+from rewinddb.model.tags import Tags, has_tags
 from rewinddb.server.jobs.pipe import SimplePipe
 
 if TYPE_CHECKING:
@@ -83,6 +87,7 @@ class WritesFilter:
         only_drops: list only drops of tables and databases.
         folds: see `write_folding` and `write_variants`.
         counts_jobs: count the changes to JOB_TABLES, in place of listing them.
+        tags: only the queries with all of these. It requires `is_each`, because no ID selects by tags.
         shapes: only the row writes of these users and texts, whatever their variants.
     """
 
@@ -105,6 +110,7 @@ class WritesFilter:
     counts_jobs: bool = False
     readable_since: dict[str, int] = field(default_factory=dict)
     where: tuple[Condition, ...] = ()
+    tags: Tags = field(default_factory=dict)
 
     @property
     def hides_rows(self) -> bool:
@@ -154,7 +160,10 @@ class Variants(Struct, frozen=True):
 
 
 class WriteRow(Struct, frozen=True, kw_only=True):
-    """A `WriteGroup` as `rethinkdb.writes` shows it. Only a folded one has `addresses`, and perhaps `largest`."""
+    """A `WriteGroup` as `rethinkdb.writes` shows it.
+
+    Only a folded one has `addresses`, and perhaps `largest`. Only that of a single query has `tags`.
+    """
 
     query: str
     time: str
@@ -171,6 +180,7 @@ class WriteRow(Struct, frozen=True, kw_only=True):
     addresses: int | UnsetType = UNSET
     largest: LargestQuery | UnsetType = UNSET
     variants: Variants | UnsetType = UNSET
+    tags: Tags | UnsetType = UNSET
 
 
 class WritesReport(Struct, frozen=True):
@@ -230,7 +240,7 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, read_from, rows)
         notable.read(spans, pipe.step)
         found.adopt(notable)
-    return structs.replace(found.report(), uncovered=(rows.uncovered if rows else None) or UNSET)
+    return structs.replace(found.report(spans[-1].log), uncovered=(rows.uncovered if rows else None) or UNSET)
 
 
 def describe_name(name: TableName) -> str:
@@ -273,6 +283,7 @@ class WriteSearch:
         self._bulk: dict[int, tuple[QueryId | None, Origin | UnknownOrigin]] = {}
         self._unknown_origin = 0
         self._jobs: Counter[str] = Counter()
+        self._has_tags = False  # whether any write that was searched has some
 
     def read(self, spans: Iterable[HistorySpan], progress: Progress) -> None:
         """Reads the log of the spans, which are in order."""
@@ -296,6 +307,7 @@ class WriteSearch:
                 has_table=self._is_named,
                 users=None if self._filter.user is None else (self._filter.user, ""),
                 needs_all_times=True,
+                tags=self._filter.tags,
                 progress=lambda log_index: progress("log", log_index - first, last - first),
             ).read(span.base.log_index + 1, span.last_index)
             scan = QueryScan(span.base, entries, self._origins, self._corrections, describe_changes=True)
@@ -323,12 +335,14 @@ class WriteSearch:
         self._groups.remove(notable._filter.shapes.__contains__)  # an example may be among them
         self._groups.adopt(notable._groups)
 
-    def report(self) -> WritesReport:
+    def report(self, log: Log | None = None) -> WritesReport:
+        """Reads the tags of the listed queries from `log`, since summaries lack them."""
         groups, more = self._groups.ranked()
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
         changed = {change.name for group in groups for _, change in group.changes.values()}
         unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
-        rows = list(map(self._row, groups))
+        tags = _read_tags(log, [one for one in groups if one.queries == 1]) if log and self._has_tags else {}
+        rows = [structs.replace(self._row(group), tags=tags.get(group.query, UNSET)) for group in groups]
         for at, statement in self._variants.examples(groups) if self._variants else ():
             rows[at] = structs.replace(rows[at], variants=Variants.of(statement))
         return WritesReport(since, rows, more, unknown, self._unknown_origin or UNSET, dict(self._jobs) or UNSET)
@@ -385,6 +399,7 @@ class WriteSearch:
         self._complete_since_ms = max(self._complete_since_ms, time_ms)
 
     def _needs_run(self, run: KeyFilter) -> bool:
+        self._has_tags |= bool(run.has_tags)
         return run.last_index >= self._first_index or (
             run.last_index > self._filter.after_index
             and overlaps(run, self._filter.from_ms, sys.maxsize, self._corrections)
@@ -452,6 +467,9 @@ class WriteSearch:
             elif entry.catalog_effects or (not displayed(part.origin).user and entry.log_index >= self._first_index):
                 self._record_bulk_writer(part)
             if not is_within or (self._filter.shapes and displayed(part.origin).shape not in self._filter.shapes):
+                continue
+            self._has_tags |= bool(part.tags)
+            if self._filter.tags and not has_tags(part.tags, self._filter.tags):
                 continue
             attribution = attribute(part.origin, self._filter.user, self._filter.address)
             if attribution is Attribution.MATCH:
@@ -543,6 +561,20 @@ class WriteSearch:
         if writes_filter.only_drops:
             return change.change == DROPPED and change.what in (DATABASE, TABLE) and writes_filter.has_table(name)
         return writes_filter.has_table(name) or self._selected_names[name] > 0
+
+
+def _read_tags(log: Log, groups: Sequence[WriteGroup]) -> dict[QueryId, Tags]:
+    """Returns the tags of the first query of each group, where it has any."""
+    wanted, queries = {group.first_index for group in groups}, {group.query for group in groups}
+    indexes, found = IndexRanges((index, index) for index in wanted), dict[QueryId, Tags]()
+    only = RowFilter(lambda run: bool(run.has_tags) and (indexes.after(run.first_index - 1) or 0) <= run.last_index)
+    with rejecting_malformed_effects():
+        for first, last in log.ranges.between(min(wanted, default=1), max(wanted, default=0)):
+            for log_index, _, _, payload in log.read(first, last, only=only):
+                if log_index in wanted and payload:
+                    parts = OriginReader().read(log_index, decode_stored(payload).effects)
+                    found |= {part.query: part.tags for part in parts if part.tags and part.query in queries}
+    return found
 
 
 def _renamed_by(effects: Iterable[Effect], catalog: Catalog) -> Iterator[Table]:

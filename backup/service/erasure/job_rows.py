@@ -96,8 +96,7 @@ def scrub_jobs(
                 done = None
             tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
             new = replace(new, keys=scrub_keys(undo.keys, tables, table_ids), done=done)
-            if undo.value_json and erased_in(tables):  # it may be an erased row's value, and every sample shows it
-                new = replace(new, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
+            new = _without_values(new) if erased_in(tables) else new
             if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):
                 new = _without_texts(new)
         if (new := scrub_where(new, undo.tables)) != undo:
@@ -113,6 +112,13 @@ def scrub_jobs(
                 scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, tables))
         if scrubbed != restore:
             yield RESTORES.put(catalog, restore.id, scrubbed)
+
+
+def _without_values(undo: UndoJob) -> UndoJob:
+    """The selected value may be an erased row's, and every sample shows it. The tags may be those of its writes."""
+    if undo.value_json:
+        undo = replace(undo, value_json=f'"{ERASED}"', returned=[], conflicts=[], written_values=[])
+    return replace(undo, tags=dict.fromkeys(undo.tags, ERASED)) if undo.tags else undo
 
 
 def _without_texts(undo: UndoJob) -> UndoJob:

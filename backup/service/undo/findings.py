@@ -80,7 +80,7 @@ def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[s
     if found.is_widened:
         yield WIDENED_WARNING
     yield from _expiry_warnings(row, found, catalog)
-    yield from unselected_warnings(found, catalog)
+    yield from unselected_warnings(found, catalog, has_tags=bool(row.tags))
 
 
 def _renaming_warnings(tables: Iterable[WrittenTable], catalog: Catalog) -> Iterator[str]:

@@ -27,6 +27,7 @@ from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.provenance import TABLE_RECORDS
 from rewinddb.model.row_conditions import MovedRow, parse_conditions
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
+from rewinddb.model.tags import Tags
 from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
 from rewinddb.model.users import HISTORY, current_grants
 from rewinddb.reql.context.env import Env
@@ -89,7 +90,7 @@ class EquivalentRestore(Document, frozen=True, kw_only=True):
 
 
 class UndoJob(RepairJob, frozen=True, kw_only=True):
-    """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address` and a period.
+    """A row of `rethinkdb.undos`. It selects `queries` or a `user`, and an `address`, `tags` and a period.
 
     Attributes:
         into: the table that receives the rows instead of the original.
@@ -128,6 +129,7 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     queries: list[str] = []
     user: str | None = None
     address: str | None = None
+    tags: Tags | UnsetType = UNSET
     since: Timestamp | None = None
     until: Timestamp | None = None
     dry_run: bool = False
@@ -191,7 +193,7 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     @property
     def is_of_period(self) -> bool:
         """Whether it selects all writes to a table in a period, as only a proxied cluster's table allows."""
-        return not (self.queries or self.where or self.user or self.address)
+        return not (self.queries or self.where or self.tags or self.user or self.address)
 
     @property
     def field_selection(self) -> FieldSelection:
@@ -203,7 +205,7 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
 
     @property
     def narrows_queries(self) -> bool:
-        return bool(self.queries and (self.address is not None or self.since or self.until))
+        return bool(self.queries and (self.address is not None or self.tags or self.since or self.until))
 
     def describe_failure(self, reason: str) -> str:
         done = self.changed + self.inserted + self.deleted
@@ -268,15 +270,15 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
     fields = RowParser(UNDOS.name, row)
     fields.any("id")
     is_atomic = fields.flag("atomic", default=False)
-    selected = fields.selection("queries", "user", "address", "tables", "keys", "where", max_keys=MAX_KEYS)
+    selected = fields.selection("queries", "user", "address", "tables", "keys", "where", "tags", max_keys=MAX_KEYS)
     queries, tables = (list(map(str, names or ())) for names in (selected.queries, selected.names))
     user, address = selected.user, selected.address
     since, until = (_time(fields.any(name), name, now_ms) for name in ("since", "until"))
     if queries:
         if user:
             raise refuse("`queries` cannot be combined with a user, because an ID already determines that.")
-    elif not selected.where and not user and not address and (since is None or not tables):
-        raise refuse("An undo requires `queries`, a `user` or an `address`.")
+    elif not (selected.where or selected.tags or user or address) and (since is None or not tables):
+        raise refuse("An undo requires `queries`, a `user`, an `address`, `tags` or `where`.")
     elif since is None:
         raise refuse("An undo without `queries` requires `since`.")
     else:
@@ -308,6 +310,7 @@ def parse_undo(key: Any, row: Mapping[str, Any], now_ms: int, client: tuple[str,
         tables=tables,
         keys=list(selected.keys or ()),
         where=list(map(str, selected.where or ())) or UNSET,
+        tags=selected.tags or UNSET,
         keep_conflicts=fields.flag("keep_conflicts", default=False),
         atomic=None if row.get("atomic") is None else is_atomic,
     )
@@ -409,6 +412,8 @@ def undo_name(job: UndoJob) -> str:
         return f"undo {', '.join(shown)}{more}"
     if job.is_of_period:
         return f"undo a period of {job.tables[0][: 3 * MAX_SHOWN_ID]}"
+    if job.tags:  # not their values, which an erasure could not remove from the log's query texts
+        return f"undo by the tag {min(job.tags)}"
     if job.where and not (job.user or job.address):
         return f"undo by {parse_conditions(job.where)[0].field[:MAX_SHOWN_ID]}"
     return f"undo all of {'@'.join(filter(None, (job.user, job.address)))}"

@@ -277,9 +277,14 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
                 )
     if not found.queries and not found.unknown_origin and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
         raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
+    if row.tags and not (row.queries or found.queries or found.leftovers):
+        raise BadSetting(
+            "No write of that period has these tags and matches the rest of the selection.",
+            "`rewinddb writes` with the same --tag searches the whole history.",
+        )
     if row.narrows_queries and not tables:
         raise BadSetting(
-            "None of the queries' writes match the given period, address, tables and keys.",
+            "None of the queries' writes match the given period, address, tags, tables and keys.",
             "`rewinddb writes --each` lists the time and the address of each query.",
         )
     if row.queries and not tables:
@@ -308,6 +313,7 @@ def _worker_request(
         names=tuple(map(QueryId.parse, row.queries)),
         user=row.user,
         address=row.address,
+        tags=row.tags or {},
         from_ms=_ms(row.since),
         to_ms=sys.maxsize if row.until is None else _ms(row.until),
         tables=frozenset(tables),

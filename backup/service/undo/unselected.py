@@ -1,6 +1,6 @@
 """Warns when an operator may have selected too little for an undo.
 
-The sign is that the same user ran the same query text outside the selection.
+The sign is that the same user ran the same query text, or one with the selected tags, outside the selection.
 `recovery/queries/unselected_writes` counts those writes.
 """
 
@@ -21,7 +21,7 @@ MAX_NAMED_TABLES: Final = 5
 UNKNOWN_START_MS: Final = 24 * 3_600_000  # how much earlier the suggested list begins if the first write was not found
 
 
-def unselected_warnings(found: TargetsFound, catalog: Catalog) -> Iterator[str]:
+def unselected_warnings(found: TargetsFound, catalog: Catalog, *, has_tags: bool = False) -> Iterator[str]:
     """Yields one warning if there are unselected writes before, during or after the selection."""
     before, after, sides = found.before, found.after, []
     if before.rows:
@@ -30,7 +30,12 @@ def unselected_warnings(found: TargetsFound, catalog: Catalog) -> Iterator[str]:
         sides.append(f"{plural(found.between, 'row', grouped=True)} during it")
     if after.rows:
         sides.append(f"{_rows(after)} after it (until {after.until}{' or later' if after.searched_to else ''})")
-    if sides:
+    if sides and has_tags:
+        yield (
+            f"Queries with these tags wrote outside this selection: {', and '.join(sides)}. The undo leaves those "
+            "writes alone. `rewinddb writes` with the same --tag lists them."
+        )
+    elif sides:
         advice = " If a bad release is still running, stop it first." if after.rows else ""
         yield (
             f"Queries of the same shape wrote outside this selection: {', and '.join(sides)}. The undo leaves those "

@@ -1071,6 +1071,7 @@ export interface UndoJob {
   queries: string[];
   user: string | null;
   address: string | null;
+  tags?: Record<string, string>;
   since: Timestamp | null;
   until: Timestamp | null;
   into: string | null;
@@ -1246,6 +1247,7 @@ export interface WriteRow {
   addresses?: number;
   largest?: LargestQuery;
   variants?: Variants;
+  tags?: Record<string, string>;
 }
 
 export interface WritesReport {

@@ -45,6 +45,7 @@ class Query:
     is_single: bool = True
     targets: frozenset[Query] = frozenset()
     writes: list[Write] = field(default_factory=list)
+    tags: dict[str, str] = field(default_factory=dict)
     start_ms: int = 0
     end_ms: int = 0
     step: int = 0

@@ -9,6 +9,7 @@ from integration.backup.stateful.oracle import ADMIN, USERS, Query, Table, requi
 
 NAMES = ("t", "u", "v")  # few, so that different tables get the same name in turn
 MAX_TABLES = 5
+TAGS = ({}, {}, {"request": "a"}, {"request": "b", "user": "ann"}, {"request": "a", "user": '"zoë"'})
 
 
 class ClientRules(Machine):
@@ -32,6 +33,8 @@ class ClientRules(Machine):
         return self.choose([USERS[0], *USERS, ADMIN]), self.choose([KEYS[:1], KEYS[:1], KEYS, KEYS[1:]])
 
     def run_write(self, user, table, keys, operation, **options):
+        if tags := self.choose(TAGS):
+            options["tags"] = tags
         self.log(f"{user}: {operation.text} in {table}, keys {keys} {options or ''}".strip())
         permissions = self.model.permissions(user, table)
         try:
@@ -39,7 +42,7 @@ class ClientRules(Machine):
         except ReqlPermissionError:
             require(not {"read", "write"} <= permissions, "permission-lost", f"{user} could not write {table}")
             return
-        query = Query(user)
+        query = Query(user, tags=tags)
         for key in keys:
             row = table.rows.get(key)
             if "write" in permissions and (row is None or not table.is_append_only):

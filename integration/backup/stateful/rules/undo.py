@@ -114,6 +114,19 @@ class UndoRules(ClientRules):
             request["until"] = time_text(self.model.snapshots[-1].time_ms)
             self.run_undo(Undo(request, [query for query in targets if query.writes], user=self.choose_user(targets)))
 
+    @step(weight=2, when=lambda self: any(query.tags for query in undoable(self)))
+    def undo_by_tag(self):
+        """`writes` lists exactly the queries that have the tags, and an undo reverts those of a period."""
+        first = self.choose(query for query in undoable(self) if query.tags)
+        tags = self.choose([first.tags, *({name: value} for name, value in first.tags.items())])
+        tagged = [query for query in undoable(self) if tags.items() <= query.tags.items()]
+        self.log(f"list writes with the tags {tags}")
+        listed = [(self.query_at(line["time"]), line["tags"]) for line in self.list_writes({"tags": tags})]
+        require_equal(listed[::-1], [(query, query.tags) for query in tagged], "writes-listing", f"tags {tags}")
+        request = {"tags": tags, "since": time_text(first.start_ms + 1)}
+        request["until"] = time_text(self.model.snapshots[-1].time_ms)
+        self.run_undo(Undo(request, [query for query in tagged if query.end_ms >= first.end_ms]))
+
     @step(when=undoable)
     def cancel_undo(self):
         """A cancelled undo may have written any part of its rows. Running it again completes it."""
@@ -187,6 +200,7 @@ class UndoRules(ClientRules):
             writes = [write for write in query.writes if table in (None, write.table) and key in (None, write.key)]
             require(query in lines or not writes, "writes-listing", f"{query} is not listed with {filters}")
             if table is None:
+                require_equal(lines[query].get("tags", {}), query.tags, "writes-listing", f"the tags of {query}")
                 expected = {"user": query.user, **count_changes((write.before, write.after) for write in writes)}
                 require_equal({name: lines[query][name] for name in expected}, expected, "writes-listing", f"{query}")
             elif query in lines and not writes:

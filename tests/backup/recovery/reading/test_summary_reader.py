@@ -87,6 +87,35 @@ def write(past: ScriptedHistory, host: int, *rows: tuple[object, ...]) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_local", [False, True])
+@pytest.mark.parametrize("has_tag_hashes", [False, True])
+def test_tags_are_found_in_summarized_parts(tmp_path: Path, monkeypatch, is_local: bool, has_tag_hashes: bool) -> None:
+    past = ScriptedHistory(tmp_path)
+    past.image(1)
+    for number in range(2, 122):
+        query = WritingQuery("app", "", "text", {"request": str(number), "user": f"u{number % 50}"})
+        past.write((*put_row(1, number), OriginMarks().mark(query, 1)))
+    segments = past.ship((2, 60), (61, 121))
+    if not has_tag_hashes:  # as 0.10.0 builds filters
+        monkeypatch.setattr(key_filters, "TAGS_ITEM", 100)
+        monkeypatch.setattr(key_filters, "KeyFilter", lambda *fields, has_tags, **more: KeyFilter(*fields, **more))
+    job = {"log": past.own_log()} if is_local else {"vault": past.access}
+    if is_local:
+        job["log"]["checkpoints"] = {"folder": str(tmp_path / "checkpoints"), "names": []}
+    assert add_local_filters(job["log"]) if is_local else add_vault_filters(past.vault)
+
+    def found(**options: object) -> list[object]:
+        request = FindWrites(filter=WritesFilter(**EVER, is_each=True, **options), source=source_of(job))
+        return [(row.query, row.tags) for row in find_writes(request, NullPipe()).writes]
+
+    assert [query for query, _ in found(tags={"user": "u7"})] == ["107", "57", "7"]
+    assert found(tags={"user": "u7", "request": "8"}) == []
+    if has_tag_hashes:
+        assert found(limit=40)[-1] == ("82", {"request": "82", "user": "u32"})
+        past.damage(segments[0])
+        assert found(tags={"request": "70"}) == [("70", {"request": "70", "user": "u20"})]
+
+
 def test_groups_that_are_not_listed_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (write_groups, write_series):
         monkeypatch.setattr(module, "MAX_ACTIVE", 60)

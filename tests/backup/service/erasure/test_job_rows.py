@@ -21,6 +21,7 @@ SCRUBBED = {
         "keys": [KEY],
         "done": (1, primary_key_bytes(KEY).hex()),
         "value_json": VALUE,
+        "tags": {"user": KEY},
         "written_values": [WRITTEN],
         "returned": [SAMPLE],
         "conflicts": [SAMPLE],
