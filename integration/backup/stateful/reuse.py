@@ -1,7 +1,7 @@
 """Random histories in which each restore of a database in place is compared with a copy, while clients write.
 
-A restore leaves the tables alone that nothing has changed since its target. A copy under another name never does, so it
-shows what the restore must produce. The server keeps every dropped table (the patch `eager_keeping`).
+A restore leaves unchanged tables alone, and may write only the changed rows of others. A copy under another name does
+neither, so it shows what the restore must produce. The server keeps every dropped table (`eager_keeping`).
 """
 
 import random
@@ -127,23 +127,25 @@ class History:
             table["rows"] = [one for one in table["rows"] if one["id"] not in added]
         require_equal(found, expected, "restore", f"the tables at {target}")
         unchanged = [name.removeprefix("shop.") for name in row.get("unchanged", ())]
+        in_place = list(expected) if "rewritten" in row else unchanged
         require_equal(
-            {name: one for name, one in self.grants().items() if name in unchanged},
-            {name: one for name, one in grants.items() if name in unchanged},
+            {name: one for name, one in self.grants().items() if name in in_place},
+            {name: one for name, one in grants.items() if name in in_place},
             "restore",
-            "the grants of unchanged tables",
+            "the grants of the tables that were left in place",
         )
         for name, (conn, feed) in feeds.items():
             with closing(conn):
-                if name in unchanged:
+                if name in in_place:
                     self.check_feed(name, feed)
         self.ways.update(unchanged=len(unchanged), revived=len(row.get("revived", ())), all=len(expected))
+        self.ways.update(rewritten=len(in_place) - len(unchanged))
 
     def describe(self, database):
         def table(name):
             one = database.table(name)
             self.run(one.index_wait())
-            config = self.run(one.config().without("id", "db", "shards"))
+            config = self.run(one.config().without("id", "db", "shards", {"expiry": "paused"}))
             indexes = {
                 index: [row["id"] for row in self.run(one.order_by(index=index)) if row["id"] in range(5)]
                 for index in config["indexes"]

@@ -109,7 +109,7 @@ def run_batch(command, report, batch_seed, names=DEFAULT_GROUPS, shrink=False):
     """Runs the histories of one seed on a new server. Raises the error of the first that fails.
 
     names: the groups and single rules to use. Only odd seeds use those of `aging`, and with them an aged server.
-    For every other pair of seeds, the server keeps dropped tables of any size.
+    For every other pair of seeds, the server keeps dropped tables of any size, and restores whole tables by copying.
 
     In a longer run Hypothesis would spend most of its examples on variations of earlier ones. The first few are
     independent of each other, as long as a health check is enabled.
@@ -140,7 +140,7 @@ def hypothesis_settings(histories, shrink=False):
 def new_server(command, rules, keeps_tables=False):
     groups = {one.group_name for one in rules}
     patches = ["fast_compaction"] * bool(groups & {*CRASHING_GROUPS}) + ["fast_standby"] * ("standby" in groups)
-    patches += ["eager_keeping"] * (keeps_tables or "keeping" in groups)
+    patches += ["eager_keeping", "copied_restores"] * (keeps_tables or "keeping" in groups)
     return Server(command, patches, is_aged="aging" in groups)
 
 

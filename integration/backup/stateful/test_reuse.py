@@ -1,4 +1,4 @@
-"""A restore that leaves unchanged tables alone equals a copy. HYPOTHESIS_PROFILE=explore runs 30 seeds."""
+"""A restore that leaves tables in place equals a copy. HYPOTHESIS_PROFILE=explore runs 30 seeds."""
 
 import os
 from functools import partial
@@ -25,4 +25,4 @@ def test_restore_in_place_equals_a_copy(start, run_seed, seed):
 
 def test_model_notices_a_restore_that_misses_concurrent_writes(start):
     with pytest.raises(Violation, match="has writes from before the restore ended"):
-        History(partial(start, command=patched(KEEPING, "unchecked_reuse")), 1).play()
+        History(partial(start, command=patched(KEEPING, "unchecked_reuse", "copied_restores")), 1).play()

@@ -208,8 +208,9 @@ class ConstraintRules(Machine):
             self.has_branched = True
             self.check_constrained_branch(target, rows)
         self.log(f"restore a.c in place to {target}")
-        self.server.job("restores", {"table": self.table.full_name, "to": target, "replace": True})
-        self.is_paused = True
+        row = self.server.job("restores", {"table": self.table.full_name, "to": target, "replace": True})
+        is_copy = not ({"rewritten", "unchanged"} & row.keys())
+        self.is_paused |= is_copy or any(one != self.table.rows.get(key) for key, one in rows.items())
         self.settle(rows)
 
     def check_constrained_branch(self, target, rows):

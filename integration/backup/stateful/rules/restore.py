@@ -37,9 +37,13 @@ class RestoreRules(Machine):
         self.log(f"restore {table} in place to {request['to']}: {state.rows}")
         request |= {"replace": True}
         self.check_preview(request, row_pairs(table.rows, state.rows))
-        if "unchanged" in self.server.job("restores", request):
+        row = self.server.job("restores", request)
+        if "unchanged" in row:
             require_equal(table.rows, state.rows, "restore", "the rows of a table that was left in place")
             self.commit()
+            return False
+        if "rewritten" in row:
+            self.record_restore(table, state.rows)
             return False
         self.model.note_drop(table)
         table.is_append_only, table.was_restored = state.is_append_only, True
