@@ -1,7 +1,8 @@
 """Three simulated days on a small disk that deletes slowly: the least valuable space goes first, after a warning.
 
 An application reloads a staging table every hour and updates its sessions. An analyst reads the past, which takes
-scratch space. Once, someone drops the orders.
+scratch space. Once, someone drops the orders, and once a table that was created a moment before. In the end, the orders
+are deleted, and their repair does not fit until the disk is enlarged.
 """
 
 import os
@@ -21,7 +22,7 @@ from integration.kit import faults
 from integration.kit.faults.own_clock import OwnClock
 from integration.kit.faults.patches import patched
 from integration.kit.faults.small_disk import SmallDisk
-from integration.kit.vaults import SYSTEM, done
+from integration.kit.vaults import SYSTEM, done, job, moment
 from rewinddb.app.server_process import ServerProcess
 
 pytestmark = [pytest.mark.not_deployed("it needs a disk of its own"), pytest.mark.needs("mounts")]
@@ -29,6 +30,7 @@ pytestmark = [pytest.mark.not_deployed("it needs a disk of its own"), pytest.mar
 DISK_MIB = 300
 ROW_BYTES = 6000
 STAGING_ROWS = 1000  # 2 % of the disk, and enough for the first drops to be reported
+YOUNG_ROWS = 300
 HOUR_S = 3600
 SETTINGS = {
     "log": {"segment_bytes": 2 << 20, "retain_bytes": 4 << 20},
@@ -57,11 +59,28 @@ def read_the_past(conn, target):
         assert re.search("scratch space|history", error.message), error
 
 
+def repair_what_does_not_fit(conn, rng, disk):
+    rows, then = r.table("orders").count().run(conn), moment(conn)
+    r.table("orders").delete().run(conn)
+    repairs = [
+        ("restores", {"table": "test.orders", "to": then, "replace": True}),
+        ("undos", {"table": "test.orders", "since": then}),
+    ]
+    for kind, request in repairs:
+        for is_preview in (True, False):
+            assert re.search("space|delete history", job(conn, kind, **request, dry_run=is_preview)[1] or ""), kind
+    disk.resize(4 * DISK_MIB << 20)
+    kind, request = rng.choice(repairs)
+    done(conn, kind, **request)
+    assert r.table("orders").count().run(conn) == rows
+
+
 @pytest.mark.extended
 @pytest.mark.timeout(900)
 def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
     rng, clock = random.Random(run_seed), OwnClock(tmp_path)
     order_rows, accident_hour = rng.randrange(10_000, 18_000), rng.randrange(4, 48)  # a fifth to a third of the disk
+    young_hour = rng.randrange(1, 48)
     source, library = Path(faults.__file__).with_name("slow_unlink.c"), tmp_path / "slow_unlink.so"
     subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
     environment = clock.environment | {"LD_PRELOAD": f"{clock.environment['LD_PRELOAD']}{os.pathsep}{library}"}
@@ -89,7 +108,13 @@ def test_accident_stays_repairable_for_a_day(tmp_path, run_seed):
                 if hour == accident_hour + 23:
                     assert done(conn, "restores", undrop="test.orders")["revived"] == ["test.orders"]
                     assert r.table("orders").count().run(conn) == order_rows
+                if hour == young_hour:
+                    create(conn, rng, "uploads", YOUNG_ROWS)
+                    r.table_drop("uploads").run(conn)
+                if hour == young_hour + 23:
+                    assert done(conn, "restores", undrop="test.uploads")["rows"] == YOUNG_ROWS
                 critical = list(SYSTEM.table("current_issues").filter({"critical": True})["description"].run(conn))
                 assert not critical, f"hour {hour}: {critical}\n{server.output[-6000:]}"
             loss = LOSS.search(server.output)
             assert loss and 0 <= server.output.find(WARNING) < loss.start()
+            repair_what_does_not_fit(conn, rng, disk)
