@@ -88,10 +88,10 @@ class JsonValues:
         self._as_strings = as_strings
 
     def convert(self, rows: list[bytes]) -> list[bytes]:
-        """Raises UnfitArchive. Only rows whose text looks suspicious are decoded."""
-        if not self._is_suspicious(b"".join(rows)):
+        """Raises UnfitArchive. Only rows with a long number or a mark of MongoDB are decoded."""
+        if not self._needs_decoding(b"".join(rows)):
             return rows
-        return [self._convert_row(row) if self._is_suspicious(row) else row for row in rows]
+        return [self._convert_row(row) if self._needs_decoding(row) else row for row in rows]
 
     def check_keys(self, rows: list[bytes]) -> None:
         """Raises UnfitArchive for a key of another type than the table's, since "1" would not replace the row 1."""
@@ -103,7 +103,7 @@ class JsonValues:
                 if value is not msgspec.UNSET and (found := _type_name(value)) != stored:
                     raise type_error(self._name, self._find_line(row, json.dumps(key).encode()), key, found, stored)
 
-    def _is_suspicious(self, text: bytes) -> bool:
+    def _needs_decoding(self, text: bytes) -> bool:
         has_marks = not self._is_exported and b'"$' in text and any(mark in text for mark in _MONGODB_MARKS)
         return has_marks or _LONG_NUMBER in text.translate(_ZERO_DIGITS)
 
@@ -126,14 +126,14 @@ class JsonValues:
     def _convert(self, value: Any, path: Path) -> Any:
         if isinstance(value, list):
             return [self._convert(item, (*path, at)) for at, item in enumerate(value)]
-        is_wanted = self._fields is None or not self._fields.isdisjoint(path)
+        is_selected = self._fields is None or not self._fields.isdisjoint(path)
         if isinstance(value, dict):
-            if is_wanted and path and len(value) == 1 and not self._is_exported:
+            if is_selected and path and len(value) == 1 and not self._is_exported:
                 for converted in self._from_mongodb(*next(iter(value.items())), path):
                     self._note(f"{self._name} has MongoDB's {next(iter(value))}, which is converted.")
                     return converted
             return {field: self._convert(item, (*path, field)) for field, item in value.items()}
-        return self._integer(value, path) if is_wanted and value.__class__ is int else value
+        return self._integer(value, path) if is_selected and value.__class__ is int else value
 
     def _integer(self, value: int, path: Path) -> int | str:
         if abs(value) <= MAX_EXACT_INTEGER:

@@ -64,7 +64,7 @@ def repair_what_does_not_fit(conn, rng, disk):
     r.table("orders").delete().run(conn)
     repairs = [
         ("restores", {"table": "test.orders", "to": then, "replace": True}),
-        ("undos", {"table": "test.orders", "since": then}),
+        ("undos", {"table": "test.orders", "user": "admin", "since": then}),
     ]
     for kind, request in repairs:
         for is_preview in (True, False):
