@@ -1,19 +1,24 @@
 // The application shell: navigation, current user, issue count and time bar.
 import type { ComponentType } from 'preact';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { ZONE } from './format';
-import { Dialog, Toasts, ErrorMessage } from './components/controls';
+import { JobDialog } from './components/jobs';
+import { ErrorMessage } from './components/message';
+import { Toasts } from './components/toasts';
+import { ZONE, plural } from './format';
+import { Dialog } from './components/controls';
 import { Icon, type IconName } from './components/icons';
 import { Isolated } from './components/isolated';
 import { Search } from './components/search';
 import { useRovingFocus } from './components/roving_focus';
 import { TimeBar } from './components/timebar';
 import { Login } from './pages/login';
+import { resumeJobs } from './state/jobs';
 import { go, href, page, path } from './state/route';
 import { openBranch } from './state/branch';
 import { canOpen } from './state/permissions';
-import { issues } from './state/server';
+import { issueCount } from './state/server';
 import { isReachable, logOut, session, loadSession } from './state/session';
+import { notifyError } from './state/toasts';
 
 const PAGES: Record<string, { title: string; load: () => Promise<{ default: ComponentType }> }> = {
   overview: { title: 'Overview', load: () => import('./pages/overview') },
@@ -107,7 +112,7 @@ function User() {
               Log in as another user
             </button>
             {token && (
-              <button type="button" class="button" onClick={() => void logOut()}>
+              <button type="button" class="button" onClick={() => void logOut().catch(notifyError)}>
                 Log out
               </button>
             )}
@@ -134,8 +139,8 @@ function Sidebar() {
             <a key={name} href={href([name])} aria-current={name === page.value ? 'page' : undefined} title={text}>
               <Icon name={name as IconName} size={20} />
               <span>{text}</span>
-              {name === 'overview' && issues.value.length > 0 && (
-                <i class="dot bad mark" title={`${issues.value.length} issues`} />
+              {name === 'overview' && issueCount.value > 0 && (
+                <i class="dot bad mark" title={plural(issueCount.value, 'issue')} />
               )}
             </a>
           ))}
@@ -159,6 +164,9 @@ export function App() {
     addEventListener('keydown', listen);
     return () => removeEventListener('keydown', listen);
   }, []);
+  useEffect(() => {
+    if (session.value?.user) resumeJobs();
+  }, [session.value?.user]);
   const title = PAGES[page.value]?.title;
   useEffect(() => {
     document.title = [title, openBranch, session.value?.server ?? 'RewindDB'].filter(Boolean).join(' · ');
@@ -195,10 +203,10 @@ export function App() {
             The server is not responding
           </span>
         )}
-        {issues.value.length > 0 && page.value !== 'overview' && (
+        {issueCount.value > 0 && page.value !== 'overview' && (
           <a class="pill bad" href={href(['overview'])}>
             <Icon name="warning" size={14} />
-            {issues.value.length === 1 ? '1 issue' : `${issues.value.length} issues`}
+            {plural(issueCount.value, 'issue')}
           </a>
         )}
         {session.value.environment && openBranch === null && (
@@ -216,6 +224,9 @@ export function App() {
         <CurrentPage name={page.value} key={session.value.user} />
       </main>
       {isSearching && <Search onClose={() => setSearching(false)} />}
+      <Isolated name="The job">
+        <JobDialog />
+      </Isolated>
       <Toasts />
     </div>
   );

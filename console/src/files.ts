@@ -7,6 +7,12 @@ const CHUNK_ROWS = 1000;
 const BYTE_ORDER_MARK = '\ufeff'; // without it, Excel reads the file as Windows-1252
 const FORMULA = /^\s*[=+\-@\uff1d\uff0b\uff0d\uff20]/;
 
+const typeOf = (value: unknown): unknown => (value as { $reql_type$?: string } | null)?.$reql_type$;
+
+/** Groups become rows, as the drivers return them. */
+export const ungrouped = (result: unknown): unknown =>
+  typeOf(result) === 'GROUPED_DATA' ? decodePseudoType(result) : result;
+
 export function* jsonChunks(value: unknown): Generator<string> {
   if (!Array.isArray(value) || value.length === 0) {
     yield JSON.stringify(value, null, 2);
@@ -19,8 +25,6 @@ export function* jsonChunks(value: unknown): Generator<string> {
   yield '\n]';
 }
 
-const typeOf = (value: unknown): unknown => (value as { $reql_type$?: string } | null)?.$reql_type$;
-
 /** Text is always quoted, since some locales also split at semicolons. An apostrophe keeps it from being a formula. */
 function cellOf(value: unknown): string {
   if (value === undefined) return '';
@@ -30,8 +34,7 @@ function cellOf(value: unknown): string {
 }
 
 /** One column for each field of any row. A row that is not an object is in the column `value`. */
-export function* csvChunks(result: unknown): Generator<string> {
-  const value = typeOf(result) === 'GROUPED_DATA' ? decodePseudoType(result) : result;
+export function* csvChunks(value: unknown): Generator<string> {
   const rows = (Array.isArray(value) ? value : [value]).map((row: unknown) =>
     row !== null && typeof row === 'object' && !Array.isArray(row) && !typeOf(row)
       ? (row as Record<string, unknown>)

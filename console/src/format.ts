@@ -48,6 +48,10 @@ export function formatTime(ms: number, withSeconds = false): string {
   return `${day} ${clock}`;
 }
 
+/** Formats a time in the browser's zone as 2026-03-01T12:00:00. */
+export const localIso = (ms: number): string =>
+  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+
 export const day = (ms: number): string => new Date(ms).toLocaleDateString('en', { day: 'numeric', month: 'short' });
 
 export const ago = (ms: number): string => {
@@ -122,10 +126,17 @@ function textOf(value: unknown): string {
 
 const cut = (text: string): string => (text.length > SHOWN ? `${text.slice(0, SHOWN)}…` : text);
 
-/** Like `formatLine`, but omits the beginning if it would push the difference from `other` out of view. */
+/** Like `textOf`, but quotes a string that could be mistaken for another type, such as "42". */
+function typedTextOf(value: unknown): string {
+  const isAmbiguous = typeof value === 'string' && /^(|true|false|null|[-\d[{<"].*|\s.*|.*\s)$/s.test(value);
+  return isAmbiguous ? JSON.stringify(value) : textOf(value);
+}
+
+/** Like `formatLine`, but shows how a value differs from `other`, also in its type or far from its beginning. */
 export function formatCompared(value: unknown, other: unknown): string {
-  const text = textOf(value),
-    otherText = textOf(other);
+  let [text, otherText] = [value, other].map(typedTextOf) as [string, string];
+  // Times that differ in their zone, for example, or binaries of one length.
+  if (text === otherText && value !== undefined) [text, otherText] = [JSON.stringify(value), JSON.stringify(other)];
   let same = 0;
   while (same < text.length && text[same] === otherText[same]) same += 1;
   const isHidden = same > SHOWN / 2 && Math.max(text.length, otherText.length) > SHOWN;

@@ -60,6 +60,8 @@ class Browser:
         }
         self._session = f"http://127.0.0.1:{port}/session"
         self._session += f"/{self.send('', capabilities={'alwaysMatch': capabilities})['sessionId']}"
+        self._uncaught = []
+        self.devtools("Page.addScriptToEvaluateOnNewDocument", source=WATCH_WRITES)
 
     def send(self, command, **body):
         answer = requests.post(self._session + command, json=body, timeout=DEADLINE_S)
@@ -99,8 +101,27 @@ class Browser:
         wait_until(lambda: not self.exists(selector), f"the removal of {selector}", pause_s=0.02, tolerate=())
 
     def click(self, selector):
+        """Clicks an element once it is ready. The button of an action gets a double click, which must act once."""
+        wait_until(
+            lambda: self.js_async(FIND + CLICK, selector) is True,
+            lambda: f"{selector} to be clickable in: {self.text('body')}",
+            pause_s=0.02,
+            tolerate=(),
+        )
+
+    def double_click_with_mouse(self, selector, pause_ms=150):
+        """The second click hits whatever is at that position by then."""
         self.until(selector)
-        self.js("find(arguments[0]).click()", selector)
+        box = self.js("return find(arguments[0]).getBoundingClientRect().toJSON()", selector)
+        move = {"type": "pointerMove", "x": int(box["x"] + box["width"] / 2), "y": int(box["y"] + box["height"] / 2)}
+        click = [{"type": kind, "button": 0} for kind in ("pointerDown", "pointerUp")]
+        actions = [move, *click, {"type": "pause", "duration": pause_ms}, *click]
+        self.send("/actions", actions=[{"type": "pointer", "id": "mouse", "actions": actions}])
+
+    def set_offline(self, *, is_offline):
+        self.devtools("Network.enable")
+        speeds = {"downloadThroughput": -1, "uploadThroughput": -1}
+        self.devtools("Network.emulateNetworkConditions", offline=is_offline, latency=0, **speeds)
 
     def fill(self, selector, value):
         """Replaces the value of a form field."""
@@ -136,7 +157,15 @@ class Browser:
     def errors(self):
         """Returns the errors in the browser's console since the last call."""
         lines = self.send("/se/log", type="browser")
-        return [line["message"] for line in lines if line["level"] == "SEVERE"]
+        lines = [line for line in lines if line["level"] == "SEVERE"]
+        self._uncaught += [line["message"] for line in lines if line.get("source") != "network"]
+        return [line["message"] for line in lines]
+
+    def take_uncaught(self):
+        """Returns the errors of scripts since the last call, whoever has read them."""
+        self.errors()
+        found, self._uncaught = self._uncaught, []
+        return found
 
     def close(self):
         requests.delete(self._session, timeout=DEADLINE_S)
@@ -151,3 +180,26 @@ const find = selector => {
   return all.filter(one => one.innerText?.trim() === selector.slice(5)).at(-1);
 };
 """
+
+# Only the buttons of actions have the attribute `aria-disabled`.
+CLICK = """
+const element = find(arguments[0]);
+if (!element || element.disabled || element.ariaDisabled === 'true') return false;
+const isAction = element.hasAttribute('aria-disabled');
+if (isAction) window.doubleClick = {until: performance.now() + 300, sent: new Set()};
+element.click();
+if (isAction) await new Promise(done => setTimeout(() => done(element.click()), 30));
+return true;
+"""
+WATCH_WRITES = r"""{
+const send = fetch;
+window.fetch = (url, init) => {
+  if (performance.now() < window.doubleClick?.until && init?.body instanceof Uint8Array) {
+    const query = new TextDecoder().decode(init.body.subarray(8)).replace(/"id":"[-\w]{36}"|\[(2|10),\[\d+\]\]/g, '');
+    const isWrite = /^\[1,\[(5[3-8]|6[01]|7[56]|18[89]),/.test(query);
+    if (isWrite && doubleClick.sent.has(query)) console.error(`A double click sent this twice: ${query}`);
+    doubleClick.sent.add(query);
+  }
+  return send(url, init);
+};
+}"""

@@ -2,30 +2,32 @@
 import { useState } from 'preact/hooks';
 import { Dialog, Field } from '../components/controls';
 import { system } from '../reql/terms';
-import { session, write } from '../state/session';
+import type { Action } from '../state/actions';
+import { session } from '../state/session';
 
 /** user: the user whose password is changed; undefined creates a new user. */
 export function AccountDialog({
   user,
   onClose,
-  onDone,
+  onCreated,
 }: {
   user?: string;
   onClose: () => void;
-  onDone: (name: string) => void;
+  onCreated?: (name: string) => void;
 }) {
   const [name, setName] = useState(user ?? '');
   const [password, setPassword] = useState('');
-  const save = async (): Promise<void> => {
-    const users = system('users');
-    await write(user === undefined ? users.insert({ id: name, password }) : users.get(user).update({ password }));
-    onDone(name);
+  const save: Action = async writer => {
+    if (user !== undefined) return writer.write(system('users').get(user).update({ password }));
+    const id = name.trim();
+    await writer.write(system('users').insert({ id, password }), `A user named ${id} already exists.`);
+    return onCreated?.(id);
   };
   return (
     <Dialog
       title={user === undefined ? 'New user' : `Password of ${user}`}
       action={user === undefined ? 'Create' : 'Save'}
-      isReady={name !== '' && (user === undefined || password !== '')}
+      isReady={name.trim() !== '' && (user === undefined || password !== '')}
       onClose={onClose}
       onAction={save}
     >

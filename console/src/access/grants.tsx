@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { Choice, Dialog, Field } from '../components/controls';
 import type { PermissionRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
-import { fetchNow } from '../state/session';
+import type { Action } from '../state/actions';
 
 type Setting = '' | 'yes' | 'no';
 
@@ -81,14 +81,12 @@ export function GrantDialog({
   given,
   start,
   onClose,
-  onDone,
 }: {
   users: string[];
   scopes: string[];
   given: PermissionRow[];
   start: Partial<PermissionRow>;
   onClose: () => void;
-  onDone: () => void;
 }) {
   const [user, setUser] = useState(start.user ?? users[0] ?? '');
   const [scope, setScope] = useState(scopeOf(start));
@@ -99,21 +97,20 @@ export function GrantDialog({
   );
   const now = (permission: Permission): Setting =>
     changed[permission] ?? (set[permission] === undefined ? '' : set[permission] ? 'yes' : 'no');
-  const grant = async (): Promise<void> => {
+  const grant: Action = async writer => {
     const describe = Object.fromEntries(
       permissions
         .filter(permission => permission in changed)
         .map(permission => [permission, now(permission) === '' ? null : now(permission) === 'yes']),
     );
     const [db, table] = scope.split('.');
-    await fetchNow(
+    await writer.write(
       !db
         ? r.grant(user, describe)
         : table
           ? r.db(db).table(table).grant(user, describe)
           : r.db(db).grant(user, describe),
     );
-    onDone();
   };
   const inherited = scope === '' ? 'Not set' : 'Inherit';
   return (

@@ -1,8 +1,12 @@
 // Cards of the Backups page: vaults, their base backups, the backup calendar and drill durations.
+import { ActionButton } from '../components/action';
+import { Message } from '../components/message';
+import { restoreSeconds } from '../components/outcomes';
 import { ago, bytes, plural, msOf, seconds, formatTime } from '../format';
 import { Pill } from '../components/controls';
 import type { JobDocument, TaskJob } from '../reql/rows';
-import { type Vault, isUnavailable, reportsOf } from '../state/server';
+import { system } from '../reql/terms';
+import { type Vault, isUnavailable } from '../state/server';
 
 function formatRetention(retention: Vault['retention']): string {
   const rule = (field: string, before: string, unit: string): string[] =>
@@ -18,26 +22,12 @@ function formatRetention(retention: Vault['retention']): string {
     : 'everything is kept';
 }
 
-export function VaultCard({
-  vault,
-  tasks,
-  onDrill,
-  onRemove,
-  onPause,
-}: {
-  vault: Vault;
-  tasks: TaskJob[];
-  onDrill: () => void;
-  onRemove: () => void;
-  onPause: () => void;
-}) {
+export function VaultCard({ vault, onRemove }: { vault: Vault; onRemove: () => void }) {
   const inventory = isUnavailable(vault) ? null : vault.inventory,
     since = inventory?.ranges.at(-1)?.first_ms;
-  const last = (task: string): TaskJob | undefined =>
-    tasks.find(one => one.task === task && one.vaults.includes(vault.name));
-  const verified = last('verify');
-  const isDamaged = inventory?.damaged.length || inventory?.images.some(image => image.damage);
-  const state = vault.state === 'ok' && isDamaged ? 'damaged' : vault.state.replace('new image', 'base backup');
+  const verified = vault.last_verification;
+  const state =
+    vault.state === 'ok' && vault.restore_problem ? 'may not restore' : vault.state.replace('new image', 'base backup');
   const isHealthy = state === 'ok';
   return (
     <section class="card">
@@ -52,11 +42,18 @@ export function VaultCard({
         {vault.url}
       </p>
       {vault.storage_warning ? (
-        <p class="bad wraps">{vault.storage_warning}</p>
+        <div class="bad">
+          <Message text={vault.storage_warning} />
+        </div>
       ) : (
         vault.storage === 'data_disk' && <p class="bad">On the same disk as the data, and would be lost with it.</p>
       )}
-      {vault.error && <p class="bad wraps">{vault.error}</p>}
+      {vault.error && (
+        <div class="bad">
+          <Message text={vault.error} />
+        </div>
+      )}
+      {vault.restore_problem && <p class="bad">A restore from this vault may fail: {vault.restore_problem}.</p>}
       {inventory?.damaged.map(({ name, why }) => (
         <p class="bad wraps" key={name}>
           Damaged: {why}
@@ -66,7 +63,15 @@ export function VaultCard({
         <dt>Archive lag</dt>
         <dd>{vault.gap === null ? 'unknown' : vault.gap < 1 ? 'less than a second' : seconds(vault.gap)}</dd>
         <dt>Earliest restore</dt>
-        <dd>{since ? formatTime(since) : inventory ? 'none: no usable base backup' : 'unknown'}</dd>
+        <dd>
+          {vault.last_drill?.state === 'failed'
+            ? 'unknown'
+            : since
+              ? formatTime(since)
+              : inventory
+                ? 'none: no usable base backup'
+                : 'unknown'}
+        </dd>
         <dt>Retention</dt>
         <dd>{formatRetention(vault.retention)}</dd>
         <dt>Size</dt>
@@ -79,8 +84,12 @@ export function VaultCard({
         <dd>
           {verified ? (
             <>
-              {ago(msOf(verified.finished ?? verified.requested))}
-              {verified.state === 'failed' && <span class="bad">: {verified.error}</span>}
+              {ago(msOf(verified.time))}
+              {verified.state === 'failed' && (
+                <div class="bad">
+                  <Message text={`It failed: ${verified.error}`} />
+                </div>
+              )}
             </>
           ) : (
             'never'
@@ -88,12 +97,20 @@ export function VaultCard({
         </dd>
       </dl>
       <div class="row wrap">
-        <button class="button" onClick={onDrill}>
+        <ActionButton
+          action={writer =>
+            writer.start({
+              table: 'backup_tasks',
+              title: `Verification of ${vault.name}`,
+              row: { task: 'verify', vaults: [vault.name] },
+            })
+          }
+        >
           Verify
-        </button>
-        <button class="button" onClick={onPause}>
+        </ActionButton>
+        <ActionButton action={writer => writer.write(system('vaults').get(vault.id).update({ pause: !vault.pause }))}>
           {vault.pause ? 'Resume' : 'Pause'}
-        </button>
+        </ActionButton>
         <button class="button plain danger" onClick={onRemove}>
           Remove
         </button>
@@ -142,7 +159,7 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
                 {image.selection.join(', ') || 'everything'}
                 {image.kept_tables?.map((kept, at) => (
                   <div key={at} class="muted">
-                    and the dropped {kept.db}.{kept.table} ({bytes(kept.bytes)})
+                    and the dropped {kept.db}.{kept.table}
                   </div>
                 ))}
               </td>
@@ -195,13 +212,40 @@ export function Calendar({ backups }: { backups: JobDocument[] }) {
   );
 }
 
-export function Drills({ drills }: { drills: TaskJob[] }) {
+function LastDrill({ vault: { name, last_drill: drill } }: { vault: Vault }) {
+  if (!drill) return <p class="muted">No drill has tested the backups in {name}.</p>;
+  const when = ago(msOf(drill.time));
+  if (drill.state === 'failed')
+    return (
+      <div class="bad">
+        <Message text={`The last drill of ${name} failed, ${when}: ${drill.error}`} />
+      </div>
+    );
+  return (
+    <p class="muted">
+      The last drill of {name} passed, {when}. The recovery took {seconds(drill.restore_seconds ?? 0)}.
+    </p>
+  );
+}
+
+export function Drills({ vaults, drills }: { vaults: Vault[]; drills: TaskJob[] }) {
+  if (!drills.length)
+    return (
+      <p class="muted">
+        A drill restores the latest state into scratch space and compares it with the server. It shows that recovery
+        works, and how long it takes.
+      </p>
+    );
   const shown = drills.slice(0, 30).reverse();
-  const took = shown.map(one => Math.max(0, ...reportsOf(one).map(report => report.restore_seconds ?? 0)));
-  const limit = Math.max(...took, 0.1);
+  const took = shown.map(restoreSeconds);
+  const limit = Math.max(...took.map(one => one ?? 0), 0.1);
   return (
     <>
-      <div class="bars" role="img" aria-label={`Recovery time: ${took.map(one => seconds(one)).join(', ')}`}>
+      <div
+        class="bars"
+        role="img"
+        aria-label={`Recovery time: ${took.map(one => (one === undefined ? 'failed' : seconds(one))).join(', ')}`}
+      >
         {shown.map((one, at) => (
           <i
             key={one.id}
@@ -211,9 +255,9 @@ export function Drills({ drills }: { drills: TaskJob[] }) {
           />
         ))}
       </div>
-      <p class="muted">
-        The last drill took {seconds(took.at(-1) ?? 0)}, {ago(msOf(drills[0]!.requested))}.
-      </p>
+      {vaults.map(vault => (
+        <LastDrill key={vault.id} vault={vault} />
+      ))}
     </>
   );
 }

@@ -2,11 +2,9 @@
 import { useState } from 'preact/hooks';
 import { ZONE } from '../format';
 import { Dialog, Field } from '../components/controls';
-import { type JobTable, startJob } from '../components/jobs';
 import { system } from '../reql/terms';
-import { refreshActivity } from '../state/activity';
-import { refresh, serverStatus } from '../state/server';
-import { WriteRejected, write } from '../state/session';
+import { type Action, WriteRejected } from '../state/actions';
+import { serverStatus } from '../state/server';
 
 const DAYS = ['Sunday', 'Monday', 'Tuesday', 'Wednesday', 'Thursday', 'Friday', 'Saturday'];
 export const JOB_LABELS: Record<string, string> = {
@@ -41,34 +39,23 @@ export function describeCron(cron: string): string {
   return `at ${cron}`;
 }
 
-export function AddVault({
-  onClose,
-  onJob,
-  isFirst,
-}: {
-  onClose: () => void;
-  onJob: (table: JobTable, id: string) => void;
-  isFirst: boolean;
-}) {
+export function AddVault({ onClose, isFirst }: { onClose: () => void; isFirst: boolean }) {
   const [name, setName] = useState(isFirst ? 'main' : '');
   const [url, setUrl] = useState('');
   const [days, setDays] = useState(isFirst ? '30' : '');
   const [refused, setRefused] = useState<{ url: string; why: string }>();
   const isTaken = (serverStatus.value?.vaults ?? []).some(vault => vault.name === name);
-  const add = async (): Promise<unknown> => {
+  const add: Action = async writer => {
     const location = url.startsWith('/') ? `file://${url}` : url;
     const retention = days ? { window_days: Number(days) } : null;
     try {
-      await write(system('vaults').insert({ id: name, name, url: location, retention, check_place: true }));
+      await writer.write(system('vaults').insert({ id: name, name, url: location, retention, check_place: true }));
     } catch (failure) {
       if (!(failure instanceof WriteRejected)) throw failure;
       setRefused({ url, why: failure.message });
       return false;
     }
-    onJob('backups', await startJob('backups', { vaults: [name] }));
-    refresh();
-    refreshActivity();
-    return undefined;
+    return writer.start({ table: 'backups', title: 'First backup', row: { vaults: [name] } });
   };
   return (
     <Dialog
@@ -105,15 +92,15 @@ export function AddVault({
   );
 }
 
-export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
+export function AddSchedule({ onClose }: { onClose: () => void }) {
   const [action, setAction] = useState('backup');
   const [often, setOften] = useState('* * *');
   const [clock, setClock] = useState('03:00');
   const [hour, minute] = clock.split(':').map(Number);
   const cron = often === 'hour' ? `${minute} * * * *` : `${minute} ${hour} ${often}`;
   const [name, setName] = useState('');
-  const add = async (): Promise<void> => {
-    await write(
+  const add: Action = writer =>
+    writer.write(
       system('backup_schedules').insert({
         name: name || `${action}-${Date.now().toString(36)}`,
         cron,
@@ -121,8 +108,6 @@ export function AddSchedule({ onClose, onDone }: { onClose: () => void; onDone: 
         ...(action === 'full' ? { action: 'backup', full: true } : { action }),
       }),
     );
-    onDone();
-  };
   return (
     <Dialog title="New schedule" action="Add" onClose={onClose} onAction={add}>
       <Field label="Job">

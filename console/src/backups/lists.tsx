@@ -1,4 +1,7 @@
 // The lists of schedules and jobs on the Backups page.
+import { ActionButton } from '../components/action';
+import { Message } from '../components/message';
+import { restoreSeconds } from '../components/outcomes';
 import { count, msOf, seconds, formatTime } from '../format';
 import { Pill } from '../components/controls';
 import { Icon } from '../components/icons';
@@ -8,7 +11,7 @@ import { JOB_LABELS, describeCron } from './forms';
 
 export type Schedule = Omit<ScheduleDocument, 'last_due_ms'> & ScheduleStatus;
 
-export function Schedules({ schedules, onChange }: { schedules: Schedule[]; onChange: (write: Term) => void }) {
+export function Schedules({ schedules }: { schedules: Schedule[] }) {
   if (!schedules.length) return <p class="muted">There are no schedules yet.</p>;
   const schedule = (one: Schedule): Term => system('backup_schedules').get(one.id);
   return (
@@ -19,18 +22,23 @@ export function Schedules({ schedules, onChange }: { schedules: Schedule[]; onCh
             <strong>{JOB_LABELS[one.full ? 'full' : one.action] ?? one.action}</strong> {describeCron(one.cron)},{' '}
             {one.timezone.split('/').at(-1)!.replaceAll('_', ' ')}
             <br />
-            <span class="muted">{one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}</span>
+            <span class="muted wraps">
+              {one.name}, {one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}
+            </span>
           </span>
-          <button class="button plain" onClick={() => onChange(schedule(one).update({ enabled: !one.enabled }))}>
+          <ActionButton
+            class="button plain"
+            action={writer => writer.write(schedule(one).update({ enabled: !one.enabled }))}
+          >
             {one.enabled ? 'Pause' : 'Resume'}
-          </button>
-          <button
+          </ActionButton>
+          <ActionButton
             class="button plain icon"
-            aria-label={`Remove ${one.name}`}
-            onClick={() => onChange(schedule(one).delete())}
+            label={`Remove ${one.name}`}
+            action={writer => writer.write(schedule(one).delete())}
           >
             <Icon name="close" size={16} />
-          </button>
+          </ActionButton>
         </li>
       ))}
     </ul>
@@ -61,7 +69,9 @@ export function Jobs({ jobs }: { jobs: (BackupJob | TaskJob)[] }) {
               <td>{'task' in one ? (JOB_LABELS[one.task] ?? one.task) : `Backup ${one.name}`}</td>
               <td>
                 {one.state === 'failed' ? (
-                  <span class="bad">{one.error}</span>
+                  <div class="bad">
+                    <Message text={`Failed: ${one.error}`} />
+                  </div>
                 ) : one.state === 'successful' ? (
                   <Pill tone="good">done</Pill>
                 ) : (
@@ -71,7 +81,7 @@ export function Jobs({ jobs }: { jobs: (BackupJob | TaskJob)[] }) {
               <td class="right" data-label="Rows">
                 {count(one.rows)}
               </td>
-              <td class="right nowrap">{one.seconds === null ? '' : seconds(one.seconds)}</td>
+              <td class="right nowrap">{one.seconds === null ? '' : seconds(restoreSeconds(one) ?? one.seconds)}</td>
               <td data-label="By">{one.requested_by}</td>
             </tr>
           ))}

@@ -1,18 +1,18 @@
 // Dialog that creates a branch from the current data or from the viewed time.
+import type { Action } from '../state/actions';
 import { own } from './branch';
 import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import { Choice, Dialog, Field } from '../components/controls';
 import { type Term, r } from '../reql/terms';
 import { viewedTime, viewedMs } from '../state/route';
-import { write } from '../state/session';
 import type { BranchRow } from '../reql/rows';
 import { ConnectSnippet } from './connect';
 
 const HOUR_S = 3600;
 const LIFETIMES_S = { day: 24 * HOUR_S, week: 7 * 24 * HOUR_S, ever: null } as const;
 
-export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
+export function NewBranch({ onClose }: { onClose: () => void }) {
   const [name, setName] = useState('');
   const [of, setOf] = useState<'now' | 'then'>(viewedTime.value === null ? 'now' : 'then');
   const [lifetime, setLifetime] = useState<keyof typeof LIFETIMES_S>('week');
@@ -35,7 +35,7 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
       </Dialog>
     );
   const at = viewedMs();
-  const create = async (): Promise<unknown> => {
+  const create: Action = async writer => {
     const seconds = LIFETIMES_S[lifetime];
     const expires: Term | null = seconds === null ? null : r.now().add(seconds);
     const row = {
@@ -44,12 +44,12 @@ export function NewBranch({ onClose, onDone }: { onClose: () => void; onDone: ()
       keep_passwords: keepsPasswords,
       ...(of === 'then' ? { at: viewedTime.value } : {}),
     };
-    const response = await write<{ changes: { new_val: BranchRow }[] }>(
+    const response = await writer.write<{ changes: { new_val: BranchRow }[] }>(
       own('branches').insert(row, { returnChanges: true }),
+      `A branch named ${name} already exists.`,
     );
     setCreated(response.changes[0]!.new_val);
-    onDone();
-    return new Promise(() => undefined);
+    return false;
   };
   return (
     <Dialog title="New branch" action="Create" onClose={onClose} onAction={create}>

@@ -1,11 +1,12 @@
 // What a branch has changed since its creation, or how another branch differs from it.
+import { ErrorMessage } from '../components/message';
 import { own } from './branch';
-import { count, formatLine, plural } from '../format';
-import { Empty, ErrorMessage, Pill } from '../components/controls';
+import { count, formatCompared, plural } from '../format';
+import { Empty, Pill } from '../components/controls';
 import { Changes } from '../components/document';
 import type { BranchDiff as Diff, Renaming, TableChanges } from '../reql/rows';
 import { branchUrl } from '../state/branch';
-import { useQuery } from '../state/query';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { href, query, setParams } from '../state/route';
 import { fetchNow } from '../state/session';
 
@@ -54,7 +55,7 @@ function Schema({ table: { indexes, write_hook: hook, settings } }: { table: Tab
             Setting <strong>{setting}</strong>
           </span>
           <code>
-            {formatLine(before)} → {formatLine(after)}
+            {formatCompared(before, after)} → {formatCompared(after, before)}
           </code>
         </li>
       ))}
@@ -139,6 +140,7 @@ export function BranchDiff({ name, names }: { name: string; names: string[] }) {
   const { value, error, isLoading, reload } = useQuery(
     signal => fetchNow<Diff>(own('branch_diffs').get([name, other]), {}, signal),
     [name, other],
+    ON_REQUEST,
   );
   return (
     <div class="page branch-diff" aria-busy={isLoading}>

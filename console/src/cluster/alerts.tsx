@@ -1,11 +1,15 @@
 // Alert targets: where notifications about issues are sent.
 import { useState } from 'preact/hooks';
-import { Dialog, Field, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
+import { ActionButton } from '../components/action';
+import { Dialog, Field, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
+import { ErrorMessage, Message } from '../components/message';
 import type { AlertTarget, TargetStatus } from '../reql/rows';
-import { system } from '../reql/terms';
+import { type Term, system } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
-import { fetchNow, write } from '../state/session';
+import { fetchNow } from '../state/session';
+import { notify } from '../state/toasts';
 
 type Target = AlertTarget & TargetStatus;
 
@@ -36,7 +40,7 @@ const KINDS: Record<string, { title: string; urlLabel: string; hint: string; exa
 const destinationOf = ({ kind, url, to }: Target): string =>
   kind === 'mail' ? to.join(', ') : kind === 'pagerduty' ? '' : new URL(url).host;
 
-function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () => void; onDone: () => void }) {
+function AddTarget({ taken, onClose }: { taken: string[]; onClose: () => void }) {
   const [kind, setKind] = useState('slack');
   const [name, setName] = useState('');
   const [url, setUrl] = useState('');
@@ -49,7 +53,7 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
   const [hasDestructive, setDestructive] = useState(true);
   const { urlLabel, hint, example } = KINDS[kind]!;
   const isTaken = taken.includes(name);
-  const add = async (): Promise<void> => {
+  const add: Action = async writer => {
     const more =
       kind === 'mail'
         ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file, starttls: usesStarttls }
@@ -57,8 +61,9 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
           ? { routing_key: key, proxy }
           : { proxy };
     const subjects = { critical_only: isCritical, destructive_queries: hasDestructive };
-    await write(system('alert_targets').insert({ name, kind, ...subjects, ...(urlLabel ? { url } : {}), ...more }));
-    onDone();
+    await writer.write(
+      system('alert_targets').insert({ name, kind, ...subjects, ...(urlLabel ? { url } : {}), ...more }),
+    );
   };
   return (
     <Dialog title="New alert target" action="Add" isReady={name !== '' && !isTaken} onClose={onClose} onAction={add}>
@@ -147,22 +152,14 @@ function AddTarget({ taken, onClose, onDone }: { taken: string[]; onClose: () =>
 }
 
 export function Alerts() {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal => fetchNow<Target[]>(system('alert_targets').coerceTo('array').orderBy('name'), {}, signal),
     [],
     5,
   );
   const [isAdding, setAdding] = useState(false);
   const [target, setTarget] = useState<Target>();
-  const [tested, setTested] = useState('');
-  const change = (name: string, fields: Record<string, boolean>): Promise<unknown> =>
-    write(system('alert_targets').get(name).update(fields));
-  const test = async (name: string): Promise<void> => {
-    setTested(name);
-    await change(name, { test: true }).then(() => notify(`${name} accepted the test message.`), notifyError);
-    setTested('');
-    reload();
-  };
+  const rowOf = ({ name }: Target): Term => system('alert_targets').get(name);
   return (
     <section class="card stack">
       <header class="row wrap apart">
@@ -191,35 +188,39 @@ export function Alerts() {
               </span>
               {!target.enabled && <Pill>paused</Pill>}
             </div>
-            <button class="button" disabled={tested !== ''} onClick={() => void test(target.name)}>
-              {tested === target.name ? 'Sending…' : 'Send a test'}
-            </button>
-            <button
+            <ActionButton
+              action={async writer => {
+                await writer.write(rowOf(target).update({ test: true }));
+                notify(`${target.name} accepted the test message.`);
+              }}
+            >
+              Send a test
+            </ActionButton>
+            <ActionButton
               class="button plain"
-              onClick={() => void change(target.name, { enabled: !target.enabled }).then(reload, notifyError)}
+              action={writer => writer.write(rowOf(target).update({ enabled: !target.enabled }))}
             >
               {target.enabled ? 'Pause' : 'Resume'}
-            </button>
+            </ActionButton>
             <button class="button plain danger" onClick={() => setTarget(target)}>
               Remove
             </button>
           </div>
-          {target.error && <p class="bad">{target.error}</p>}
+          {target.error && (
+            <div class="bad">
+              <Message text={target.error} />
+            </div>
+          )}
         </div>
       ))}
-      {isAdding && (
-        <AddTarget taken={(value ?? []).map(({ name }) => name)} onClose={() => setAdding(false)} onDone={reload} />
-      )}
+      {isAdding && <AddTarget taken={(value ?? []).map(({ name }) => name)} onClose={() => setAdding(false)} />}
       {target && (
         <Dialog
           title={`Remove ${target.name}?`}
           isDestructive
           action="Remove"
           onClose={() => setTarget(undefined)}
-          onAction={async () => {
-            await write(system('alert_targets').get(target.name).delete());
-            reload();
-          }}
+          onAction={writer => writer.write(rowOf(target).delete())}
         >
           <p>It will receive no more alerts.</p>
         </Dialog>

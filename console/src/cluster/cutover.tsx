@@ -1,14 +1,17 @@
 // Cutover from a replicated RethinkDB, rollback, and the end of reverse replication.
 import { useState } from 'preact/hooks';
+import { ErrorMessage, Message } from '../components/message';
 import { count, plural, msOf, formatTime } from '../format';
-import { Dialog, ErrorMessage, notify } from '../components/controls';
-import { startJob, waitForJob, previewJob } from '../components/jobs';
-import { useQuery } from '../state/query';
+import { Dialog } from '../components/controls';
+import type { Action } from '../state/actions';
+import { previewJob } from '../state/jobs';
+import { ON_REQUEST, useQuery } from '../state/query';
 import type { CutoverJob, ReverseStatus } from '../reql/rows';
+import { notify } from '../state/toasts';
 
-type Action = 'cut_over' | 'cut_back' | 'finish';
+type Step = 'cut_over' | 'cut_back' | 'finish';
 
-const TEXTS: Record<Action, { title: string; action: string; text: string }> = {
+const TEXTS: Record<Step, { title: string; action: string; text: string }> = {
   cut_over: {
     title: 'Cut over to this server?',
     action: 'Cut over',
@@ -26,21 +29,19 @@ const TEXTS: Record<Action, { title: string; action: string; text: string }> = {
   },
 };
 
-function CutoverDialog({ action, onClose, onDone }: { action: Action; onClose: () => void; onDone: () => void }) {
+function CutoverDialog({ action, onClose }: { action: Step; onClose: () => void }) {
   const texts = TEXTS[action];
   const { value, error, isLoading, reload } = useQuery(
     signal => previewJob<CutoverJob>('cut_overs', { action }, signal),
     [action],
+    ON_REQUEST,
   );
   const problems = value?.problems ?? [];
   const isBlocked = problems.some(problem => problem.fatal);
-  const run = async (): Promise<void> => {
-    const done = await waitForJob<CutoverJob>(
-      'cut_overs',
-      await startJob('cut_overs', { action, accept: problems.length > 0 }),
-    );
+  const run: Action = async writer => {
+    const row = { action, accept: problems.length > 0 };
+    const done = await writer.finish<CutoverJob>({ table: 'cut_overs', title: texts.title.replace('?', ''), row });
     notify(done.held_ms === null ? 'Done.' : `Done. Clients waited for ${count(done.held_ms)} ms.`);
-    onDone();
   };
   return (
     <Dialog
@@ -60,7 +61,9 @@ function CutoverDialog({ action, onClose, onDone }: { action: Action; onClose: (
           <ul>
             {problems.map(problem => (
               <li key={problem.message}>
-                <span class={problem.fatal ? 'bad' : ''}>{problem.message}</span> {problem.remedy}
+                <div class={problem.fatal ? 'bad' : ''}>
+                  <Message text={`${problem.message} ${problem.remedy}`} />
+                </div>
               </li>
             ))}
           </ul>
@@ -76,16 +79,8 @@ function CutoverDialog({ action, onClose, onDone }: { action: Action; onClose: (
 }
 
 /** The cutover buttons of a source, and the state of reverse replication. */
-export function CutoverControls({
-  isInSync,
-  replaced,
-  onDone,
-}: {
-  isInSync: boolean;
-  replaced: ReverseStatus | undefined;
-  onDone: () => void;
-}) {
-  const [action, setAction] = useState<Action>();
+export function CutoverControls({ isInSync, replaced }: { isInSync: boolean; replaced: ReverseStatus | undefined }) {
+  const [action, setAction] = useState<Step>();
   return (
     <>
       {replaced && (
@@ -116,7 +111,7 @@ export function CutoverControls({
           </button>
         )}
       </div>
-      {action && <CutoverDialog action={action} onClose={() => setAction(undefined)} onDone={onDone} />}
+      {action && <CutoverDialog action={action} onClose={() => setAction(undefined)} />}
     </>
   );
 }

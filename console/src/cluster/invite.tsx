@@ -3,7 +3,7 @@ import { useState } from 'preact/hooks';
 import { CopyButton, Dialog, Field } from '../components/controls';
 import type { InvitationRow } from '../reql/rows';
 import { system } from '../reql/terms';
-import { write } from '../state/session';
+import type { Action } from '../state/actions';
 
 export function Invite({ onClose }: { onClose: () => void }) {
   const [token, setToken] = useState<string>();
@@ -29,12 +29,12 @@ export function Invite({ onClose }: { onClose: () => void }) {
       </Dialog>
     );
   }
-  const invite = async (): Promise<unknown> => {
-    const response = await write<{ changes: { new_val: Required<InvitationRow> }[] }>(
+  const invite: Action = async writer => {
+    const response = await writer.write<{ changes: { new_val: Required<InvitationRow> }[] }>(
       system('invitations').insert({ hours, learner }, { returnChanges: true }),
     );
     setToken(response.changes[0]!.new_val.token);
-    return new Promise(() => undefined);
+    return false;
   };
   return (
     <Dialog title="Invite a server" action="Invite" onClose={onClose} onAction={invite}>

@@ -1,49 +1,43 @@
 // The status and actions of one cluster member.
-import { bytes, count, msOf, formatTime } from '../format';
+import { bytes, formatTime, msOf, plural } from '../format';
 import { Pill } from '../components/controls';
+import { Unreachable } from '../reql/connection';
 import type { MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
-import { write } from '../state/session';
+import type { Action } from '../state/actions';
 
-/** Describes how many more servers can fail before the quorum is lost. */
-export function faultTolerance(members: MemberRow[]): { text: string; more: string; isBad: boolean } {
-  const voters = members.filter(one => one.role === 'voter');
-  const up = voters.filter(one => one.health === 'ok' || one.health === 'damaged').length;
-  const needed = Math.floor(voters.length / 2) + 1;
-  const spare = up - needed;
-  if (!members.some(one => one.is_leader) || spare < 0)
-    return {
-      text: 'No quorum: writes are unavailable',
-      more: `${up} of ${voters.length} voters are responding, and ${needed} are needed.`,
-      isBad: true,
-    };
-  const damaged = members.filter(one => one.health === 'damaged');
-  if (damaged.length)
-    return {
-      text: `Damaged storage on ${damaged.map(one => one.name).join(', ')}`,
-      more:
-        voters.length > 1 && members.some(one => one.health === 'ok')
-          ? 'A damaged server takes its rows from a sound one. Its issue on Overview has the details.'
-          : 'Some rows cannot be read. The issue on Overview has the command that repairs them.',
-      isBad: true,
-    };
-  if (voters.length === 1)
+/** Describes what is wrong with a member, such as "s3: unreachable since 12:00:05". */
+export const describeHealth = ({ name, health, last_heard: heard }: MemberRow): string =>
+  `${name}: ${health}${heard ? ` since ${formatTime(msOf(heard), true)}` : ''}`;
+
+/** Words the server's conclusion about the quorum. */
+export function describeQuorum(members: MemberRow[]): { text: string; more: string; isBad: boolean } {
+  const { state, voters, reachable, needed, spare } = members[0]!.quorum;
+  const unwell = members.filter(one => one.health !== 'ok');
+  const more = [
+    voters > 1 ? `${reachable} of ${voters} voters are responding, and ${needed} are needed` : [],
+    unwell.map(describeHealth),
+  ]
+    .flat()
+    .map(sentence => `${sentence}.`)
+    .join(' ');
+  const damaged = members.filter(one => one.health === 'damaged').map(one => one.name);
+  const problem = {
+    lost: 'No quorum: writes are unavailable',
+    electing: 'There is no leader: writes wait for an election',
+    stalled: 'Writes are stalled',
+    available: damaged.length ? `Damaged storage on ${damaged.join(', ')}` : '',
+  }[state];
+  if (problem) return { text: problem, more: `${more} The issues on Overview have the details.`, isBad: true };
+  const isBad = unwell.length > 0;
+  if (voters === 1)
     return {
       text: 'Single server',
-      more: 'The database is unavailable while this server is down. Invite two more to tolerate one failure.',
-      isBad: false,
+      more: more || 'The database is unavailable while this server is down. Invite two more to tolerate one failure.',
+      isBad,
     };
-  if (spare === 0)
-    return {
-      text: 'No further failure can be tolerated',
-      more: `${up} of ${voters.length} voters are responding, and ${needed} are needed.`,
-      isBad: up < voters.length,
-    };
-  return {
-    text: spare === 1 ? 'One server failure can be tolerated' : `${spare} server failures can be tolerated`,
-    more: `${up} of ${voters.length} voters are responding.`,
-    isBad: up < voters.length,
-  };
+  const failures = ['No further failure', 'One server failure'][spare] ?? `${spare} server failures`;
+  return { text: `${failures} can be tolerated`, more, isBad };
 }
 
 export type Step = {
@@ -51,7 +45,7 @@ export type Step = {
   text: string;
   action: string;
   isDestructive?: boolean;
-  change: () => Promise<unknown>;
+  change: Action;
 };
 
 function StorageFacts({ member: { storage, health }, isAlone }: { member: MemberRow; isAlone: boolean }) {
@@ -83,10 +77,13 @@ export function Card({
   member,
   isAlone,
   onStep,
+  onRemoved,
 }: {
   member: MemberRow;
   isAlone: boolean;
   onStep: (step: Step) => void;
+  /** Set for the member that serves this console, which may stop before it responds. */
+  onRemoved: ((isConfirmed: boolean) => void) | undefined;
 }) {
   const row = system('members').get(member.id);
   const isHealthy = member.health === 'ok';
@@ -105,7 +102,10 @@ export function Card({
       </header>
       <dl class="facts">
         <dt>Health</dt>
-        <dd class={isHealthy ? '' : 'bad'}>{member.health}</dd>
+        <dd class={isHealthy ? '' : 'bad'}>
+          {member.health}
+          {member.last_heard && ` since ${formatTime(msOf(member.last_heard), true)}`}
+        </dd>
         <dt>Address</dt>
         <dd>{member.address}</dd>
         <dt>Data</dt>
@@ -113,7 +113,7 @@ export function Card({
           {member.lag_entries === null
             ? 'unknown'
             : member.lag_entries
-              ? `${count(member.lag_entries)} log entries behind`
+              ? `${plural(member.lag_entries, 'log entry', 'log entries')} behind`
               : 'up to date'}
         </dd>
         {member.free_disk_bytes !== undefined && (
@@ -162,7 +162,7 @@ export function Card({
                   title: `Transfer leadership to ${member.name}?`,
                   text: 'Writes pause briefly during the transfer.',
                   action: 'Transfer',
-                  change: () => write(row.update({ is_leader: true })),
+                  change: writer => writer.write(row.update({ is_leader: true })),
                 })
               }
             >
@@ -177,7 +177,7 @@ export function Card({
                   title: `Promote ${member.name} to voter?`,
                   text: 'It becomes a voter when it has caught up.',
                   action: 'Promote',
-                  change: () => write(row.update({ wanted: 'voter' })),
+                  change: writer => writer.write(row.update({ wanted: 'voter' })),
                 })
               }
             >
@@ -192,7 +192,14 @@ export function Card({
                 text: 'It leaves the cluster permanently. To rejoin, it needs an empty data directory and a new invitation.',
                 action: 'Remove',
                 isDestructive: true,
-                change: () => write(row.delete()),
+                change: writer =>
+                  writer.write(row.delete()).then(
+                    () => onRemoved?.(true),
+                    (error: Error) => {
+                      if (!onRemoved || !(error instanceof Unreachable)) throw error;
+                      onRemoved(false);
+                    },
+                  ),
               })
             }
           >

@@ -1,12 +1,16 @@
 // Live replication from a RethinkDB cluster: status, start and stop.
 import { useState } from 'preact/hooks';
+import { ActionButton } from '../components/action';
+import { ErrorMessage, Message } from '../components/message';
 import { count, plural, seconds } from '../format';
-import { Dialog, Field, Meter, Pill, ErrorMessage, notify, notifyError } from '../components/controls';
+import { Dialog, Field, Meter, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
 import type { SourceDocument, SourceStatus, TableStatus } from '../reql/rows';
 import { system } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
-import { fetchNow, write } from '../state/session';
+import { fetchNow } from '../state/session';
+import { notify } from '../state/toasts';
 import { CutoverControls } from './cutover';
 
 type Source = Omit<SourceStatus, 'source'> & Pick<SourceDocument, 'id' | 'url'>;
@@ -56,7 +60,7 @@ function Tables({ tables }: { tables: TableStatus[] }) {
                   ? `${Math.round(table.comparing)} % compared`
                   : table.compared
                     ? table.compared.different
-                      ? `${count(table.compared.different)} rows differed, and were copied again`
+                      ? `${plural(table.compared.different, 'row')} differed, now copied again`
                       : 'no difference'
                     : 'never'}
               </td>
@@ -68,20 +72,19 @@ function Tables({ tables }: { tables: TableStatus[] }) {
   );
 }
 
-function ReplicateDialog({ onClose, onDone }: { onClose: () => void; onDone: () => void }) {
+function ReplicateDialog({ onClose }: { onClose: () => void }) {
   const [url, setUrl] = useState('');
   const [file, setFile] = useState('');
   const [only, setOnly] = useState('');
-  const start = async (): Promise<void> => {
+  const start: Action = async writer => {
     const names = only.split(/[\s,]+/).filter(Boolean);
-    await write(
+    await writer.write(
       system('sources').insert({
         url: url.includes('://') ? url : `rethinkdb://${url}`,
         ...(file ? { password_file: file } : {}),
         ...(names.length ? { only: names } : {}),
       }),
     );
-    onDone();
   };
   return (
     <Dialog title="Replicate a RethinkDB" action="Replicate" isReady={url !== ''} onClose={onClose} onAction={start}>
@@ -113,23 +116,23 @@ function ReplicateDialog({ onClose, onDone }: { onClose: () => void; onDone: () 
 }
 
 export function Sources() {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal => fetchNow<Source[]>(system('sources').coerceTo('array'), {}, signal),
     [],
     5,
   );
   const [isAdding, setAdding] = useState(false);
   const [target, setTarget] = useState<Source>();
-  const compare = (source: Source): void => {
-    write(
-      system('sources')
-        .get(source.id)
-        .update({ compare: ['*'] }),
-    ).then(() => {
+  const compare =
+    (source: Source): Action =>
+    async writer => {
+      await writer.write(
+        system('sources')
+          .get(source.id)
+          .update({ compare: ['*'] }),
+      );
       notify('Comparing all rows with the source. This can take a while.');
-      reload();
-    }, notifyError);
-  };
+    };
   return (
     <section class="card stack">
       <header class="row wrap apart">
@@ -155,35 +158,32 @@ export function Sources() {
             </span>
             {!source.replaced && (
               <>
-                <button class="button" disabled={source.state !== 'following'} onClick={() => compare(source)}>
+                <ActionButton disabled={source.state !== 'following'} action={compare(source)}>
                   Compare all rows
-                </button>
+                </ActionButton>
                 <button class="button plain danger" onClick={() => setTarget(source)}>
                   Stop replication
                 </button>
               </>
             )}
           </div>
-          <CutoverControls isInSync={source.in_step} replaced={source.replaced} onDone={reload} />
+          <CutoverControls isInSync={source.in_step} replaced={source.replaced} />
           {[source.error, source.users_error].filter(Boolean).map(text => (
-            <p class="bad" key={text}>
-              {text}
-            </p>
+            <div class="bad" key={text}>
+              <Message text={text!} />
+            </div>
           ))}
           {source.tables.length > 0 && <Tables tables={source.tables} />}
         </div>
       ))}
-      {isAdding && <ReplicateDialog onClose={() => setAdding(false)} onDone={reload} />}
+      {isAdding && <ReplicateDialog onClose={() => setAdding(false)} />}
       {target && (
         <Dialog
           title="Stop replication?"
           isDestructive
           action="Stop"
           onClose={() => setTarget(undefined)}
-          onAction={async () => {
-            await write(system('sources').get(target.id).delete());
-            reload();
-          }}
+          onAction={writer => writer.write(system('sources').get(target.id).delete())}
         >
           <p>The replicated tables are kept and become writable.</p>
         </Dialog>

@@ -1,6 +1,7 @@
 // Whether this cluster is the current one, and which cluster it succeeded.
+import { ErrorMessage, Message } from '../components/message';
 import { count } from '../format';
-import { ErrorMessage, Message, Pill } from '../components/controls';
+import { Pill } from '../components/controls';
 import type { SuccessionRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
@@ -9,7 +10,7 @@ import { fetchNow } from '../state/session';
 
 const ISSUES = ['cluster_not_current', 'cluster_has_rival']; // their descriptions have the commands to run
 const STATES: Record<SuccessionRow['state'], string> = {
-  current: 'This cluster is current, and accepts writes.',
+  current: 'This cluster is current: no standby has replaced it.',
   demoted: 'This cluster was demoted, and is read-only.',
   replaced: 'This cluster was replaced, and is read-only.',
 };

@@ -1,5 +1,6 @@
 // Derives the columns of a grid from a sample of its rows. A field that holds objects can be expanded into its own fields.
 import { formatLine } from '../format';
+import { isRow } from '../state/documents';
 
 export const SAMPLED = 100,
   PADDING = 26;
@@ -25,14 +26,11 @@ export interface Column {
 
 export const idOf = (path: string[]): string => JSON.stringify(path);
 
-const isRecord = (row: unknown): row is Record<string, unknown> =>
-  row !== null && typeof row === 'object' && !Array.isArray(row) && !('$reql_type$' in row);
-
 /** A row that is not an object is in the column `value`. */
 export const cellOf = (row: unknown, path: string[]): unknown =>
   path.reduce<unknown>(
-    (value, name) => (isRecord(value) && Object.hasOwn(value, name) ? value[name] : undefined),
-    isRecord(row) ? row : { value: row },
+    (value, name) => (isRow(value) && Object.hasOwn(value, name) ? value[name] : undefined),
+    isRow(row) ? row : { value: row },
   );
 
 /** The two sides of a join and the reduction of a group start expanded. */
@@ -46,7 +44,7 @@ function bulkOf(cells: unknown[]): number {
   const ranks = cells
     .filter(cell => cell !== null && cell !== undefined)
     .map(cell => {
-      if (isRecord(cell) || Array.isArray(cell)) return 3;
+      if (isRow(cell) || Array.isArray(cell)) return 3;
       if (formatLine(cell).length > MAX_LETTERS.field + 2) return 2; // with its quotes
       return Number(typeof cell === 'object' || UUID.test(String(cell)));
     });
@@ -59,7 +57,7 @@ function bulkOf(cells: unknown[]): number {
  */
 export function columnsOf(rows: unknown[], key: string, earlier: Column[], expanded: Map<string, boolean>): Column[] {
   const sample = rows.slice(0, SAMPLED);
-  const sampled = [...new Set(sample.flatMap(row => (isRecord(row) ? Object.keys(row) : ['value'])))];
+  const sampled = [...new Set(sample.flatMap(row => (isRow(row) ? Object.keys(row) : ['value'])))];
   if (!expandedAtFirst(sampled).length) {
     const bulk = new Map(
       sampled.slice(0, MAX_COLUMNS).map(name => [name, bulkOf(sample.map(row => cellOf(row, [name])))]),
@@ -75,7 +73,7 @@ export function columnsOf(rows: unknown[], key: string, earlier: Column[], expan
     const id = idOf(path),
       name = path.join('.');
     const cells = sample.map(row => cellOf(row, path)).filter(cell => cell !== undefined);
-    const inner = keyFirst(new Set(cells.filter(isRecord).flatMap(cell => Object.keys(cell)))).slice(0, MAX_COLUMNS);
+    const inner = keyFirst(new Set(cells.filter(isRow).flatMap(cell => Object.keys(cell)))).slice(0, MAX_COLUMNS);
     const isExpanded = inner.length > 0 && (expanded.get(id) ?? (path.length === 1 && defaults.includes(name)));
     const canExpand = inner.length > 0 && !isExpanded;
     const header = name.length + 3 + BUTTON_LETTERS * (Number(canExpand) + Number(parent !== undefined));
@@ -89,7 +87,7 @@ export function columnsOf(rows: unknown[], key: string, earlier: Column[], expan
     };
     if (!isExpanded) return [own];
     const parts = inner.flatMap((field, position) => columnsAt([...path, field], position ? undefined : path));
-    return values.every(isRecord) ? parts : [own, ...parts];
+    return values.every(isRow) ? parts : [own, ...parts];
   }
 
   return keyFirst(names)

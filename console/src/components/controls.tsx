@@ -1,24 +1,12 @@
-// Basic components: errors, dialogs, form fields and toasts.
-import { signal } from '@preact/signals';
+// Basic components: dialogs, form fields and labels.
 import type { ComponentChildren } from 'preact';
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
+import { type Action, useAction } from '../state/actions';
+import { notify, notifyError } from '../state/toasts';
 import { useUnsaved } from '../state/unsaved';
 import { Icon } from './icons';
-
-/** A message whose `quoted` parts are shown as code. */
-export const Message = ({ text }: { text: string }) => (
-  <pre>{text.split(/`([^`\n]+)`/).map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part))}</pre>
-);
-
-/** Shows an error, if there is one. */
-export function ErrorMessage({ error }: { error: Error | undefined }) {
-  return error === undefined ? null : (
-    <div class="error" role="alert">
-      <Icon name="warning" />
-      <pre>{error.message}</pre>
-    </div>
-  );
-}
+import { ErrorMessage, Message } from './message';
+import { Toasts, useModal } from './toasts';
 
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
   return (
@@ -77,7 +65,7 @@ interface DialogProps {
   isReady?: boolean;
   /** The main button's action. The dialog closes on success, and shows the error on failure. If the action returns
    *  false, the dialog stays open without an error, because a field shows it. */
-  onAction?: () => Promise<unknown>;
+  onAction?: Action;
 }
 
 export function Dialog({
@@ -93,10 +81,8 @@ export function Dialog({
 }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
   const [error, setError] = useState<Error>();
-  const [isBusy, setBusy] = useState(false);
-  useEffect(() => {
-    element.current?.showModal();
-  }, []);
+  const { isBusy, run } = useAction(setError);
+  useModal(element);
   const [hasText, setHasText] = useState(false);
   const [leave, setLeave] = useState<() => void>();
   useUnsaved(hasText && !isDestructive && action !== undefined, next => setLeave(() => next));
@@ -113,21 +99,14 @@ export function Dialog({
   const act = async (event: Event): Promise<void> => {
     event.preventDefault();
     if (onAction === undefined || isBusy || !isReady) return;
-    setBusy(true);
     setError(undefined);
-    try {
-      if ((await onAction()) === false) setBusy(false);
-      else onClose();
-    } catch (failure) {
-      setError(failure as Error);
-      setBusy(false);
-    }
+    if (await run(onAction)) onClose();
   };
   return (
     <dialog
       class={`dialog ${isWide ? 'wide' : ''}`}
       ref={element}
-      onClose={onClose}
+      onClose={event => event.target === element.current && onClose()}
       onKeyDown={escape}
       aria-label={title}
     >
@@ -150,13 +129,14 @@ export function Dialog({
               {dismissal}
             </button>
             {action && (
-              <button class={`button ${isDestructive ? 'danger' : 'main'}`} disabled={!isReady || isBusy}>
-                {isBusy ? 'Working…' : action}
+              <button class={`button ${isDestructive ? 'danger' : 'main'}`} disabled={!isReady} aria-disabled={isBusy}>
+                {action}
               </button>
             )}
           </footer>
         )}
       </form>
+      <Toasts within={element} />
     </dialog>
   );
 }
@@ -179,7 +159,7 @@ export function Field({
       {children}
       {problem && (
         <small class="bad" role="alert">
-          {problem}
+          <Message text={problem} />
         </small>
       )}
       {hint && <small>{hint}</small>}
@@ -209,27 +189,6 @@ export function Choice<T extends string>({
   );
 }
 
-interface Toast {
-  id: number;
-  text: string;
-  action?: string;
-  act?: () => void;
-}
-const toasts = signal<Toast[]>([]);
-let lastId = 0;
-
-/** Shows a toast for ten seconds, optionally with an action such as Undo. */
-export function notify(text: string, action?: string, act?: () => void): void {
-  const id = (lastId += 1);
-  toasts.value = [...toasts.value.slice(-2), { id, text, action, act }];
-  setTimeout(() => {
-    toasts.value = toasts.value.filter(one => one.id !== id);
-  }, 10_000);
-}
-
-/** Shows an error as a toast. */
-export const notifyError = (failure: unknown): void => notify((failure as Error).message);
-
 /** Copies text to the clipboard. Throws if the browser does not allow that. */
 export async function copy(text: string): Promise<void> {
   if (!window.isSecureContext) throw new Error('The browser allows copying only over HTTPS.');
@@ -247,25 +206,3 @@ export const CopyButton = ({ text }: { text: string }) => (
     Copy
   </button>
 );
-
-export function Toasts() {
-  return (
-    <div class="toasts" role="status" aria-live="polite">
-      {toasts.value.map(one => (
-        <div class="toast" key={one.id}>
-          <span class="grow">{one.text}</span>
-          {one.action && (
-            <button
-              onClick={() => {
-                toasts.value = toasts.value.filter(other => other !== one);
-                one.act?.();
-              }}
-            >
-              {one.action}
-            </button>
-          )}
-        </div>
-      ))}
-    </div>
-  );
-}

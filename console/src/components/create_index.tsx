@@ -1,9 +1,9 @@
 // The button that creates an advised index.
-import { useState } from 'preact/hooks';
 import type { IndexAdvice } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
-import { fetchNow } from '../state/session';
-import { notify, notifyError } from './controls';
+import type { Action } from '../state/actions';
+import { notify } from '../state/toasts';
+import { ActionButton } from './action';
 
 /** field: the names that lead to the indexed field. */
 type Advice = Omit<IndexAdvice, 'query'>;
@@ -17,25 +17,15 @@ export const fieldsOf = (advice: Advice): string =>
     .map(path => path.join('.'))
     .join(', ');
 
-export function CreateIndex({ advice, onCreated }: { advice: Advice; onCreated: () => void }) {
+export function CreateIndex({ advice }: { advice: Advice }) {
   const { db, table, index } = advice;
   const keyOf = (row: Term) => {
     const fields = pathsOf(advice).map(path => path.reduce((part, name) => part(name), row));
     return fields.length === 1 ? fields[0] : fields;
   };
-  const [isBusy, setBusy] = useState(false);
-  const create = (): void => {
-    setBusy(true);
-    fetchNow(r.db(db).table(table).indexCreate(index, keyOf))
-      .then(() => {
-        notify(`Building the index ${index} of ${db}.${table}.`);
-        onCreated();
-      }, notifyError)
-      .finally(() => setBusy(false));
+  const create: Action = async writer => {
+    await writer.write(r.db(db).table(table).indexCreate(index, keyOf));
+    notify(`Building the index ${index} of ${db}.${table}.`);
   };
-  return (
-    <button class="button" disabled={isBusy} onClick={create}>
-      Create the index
-    </button>
-  );
+  return <ActionButton action={create}>Create the index</ActionButton>;
 }

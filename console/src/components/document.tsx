@@ -1,7 +1,9 @@
 // A collapsible tree view of a document, and the differences between two documents.
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { count, formatCompared, decodePseudoType } from '../format';
+import { count, decodePseudoType, formatCompared, plural } from '../format';
+import { isRow } from '../state/documents';
+import { cellOf } from './columns';
 
 const STEP = 100;
 
@@ -132,15 +134,11 @@ export interface FieldChange {
   new: unknown;
 }
 
-const isObject = (value: unknown): value is Record<string, unknown> =>
-  value !== null && typeof value === 'object' && !Array.isArray(value) && !('$reql_type$' in value);
-
 /** The fields in which two documents differ. Nested objects are compared field by field. */
 export function fieldChanges(old: unknown, now: unknown, path: string[] = []): FieldChange[] {
-  if (!isObject(old) || !isObject(now))
-    return JSON.stringify(old) === JSON.stringify(now) ? [] : [{ path, old, new: now }];
+  if (!isRow(old) || !isRow(now)) return JSON.stringify(old) === JSON.stringify(now) ? [] : [{ path, old, new: now }];
   return [...new Set([...Object.keys(old), ...Object.keys(now)])].flatMap(name =>
-    fieldChanges(old[name], now[name], [...path, name]),
+    fieldChanges(cellOf(old, [name]), cellOf(now, [name]), [...path, name]),
   );
 }
 
@@ -167,7 +165,7 @@ export function FieldList({
       {changes.length > limit && [
         <dt key="more" />,
         <dd key="many" class="muted">
-          and {changes.length - limit} more fields
+          and {plural(changes.length - limit, 'more field')}
         </dd>,
       ]}
     </dl>

@@ -1,7 +1,7 @@
 // Edits a document as text, with buttons that insert a date or a file.
 import { useLayoutEffect, useRef } from 'preact/hooks';
 import { base64Of, bytes, isoOf, localOffset } from '../format';
-import { notify, notifyError } from './controls';
+import { notify, notifyError } from '../state/toasts';
 import { JsonArea } from './json_area';
 
 const MAX_FILE_BYTES = 4_000_000;

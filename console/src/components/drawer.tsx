@@ -1,23 +1,27 @@
 // The side panel of one document: its contents, an editor, and its versions.
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
 import type { DocumentHistory } from '../reql/rows';
-import { useQuery } from '../state/query';
-import { ConcurrentChange, type DocumentRef, type Row, replaceIfUnchanged, termOf } from '../state/documents';
+import { type Action, useAction } from '../state/actions';
+import { ON_REQUEST, useQuery } from '../state/query';
+import { ConcurrentChange, type DocumentRef, type Row, isRow, replaceIfUnchanged, termOf } from '../state/documents';
 import { formatDocument } from '../state/document_text';
 import { parseEdited } from '../state/syntax_error';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
 import { usePermissions } from '../state/permissions';
 import { fetchViewed, isPermissionError } from '../state/session';
+import { notify } from '../state/toasts';
 import { useUnsaved } from '../state/unsaved';
-import { Dialog, DiscardPrompt, Pill, ErrorMessage, notify, notifyError } from './controls';
+import { Dialog, DiscardPrompt, Pill } from './controls';
 import { SearchProgress, search } from './log_search';
 import { Changes, Tree } from './document';
 import { DocumentEditor } from './document_editor';
 import { EraseDialog, canErase } from './erase';
 import { Gaps } from './gaps';
 import { Icon } from './icons';
+import { ErrorMessage, Message } from './message';
+import { Toasts, useModal } from './toasts';
 import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
 
 const FIRST_VERSIONS = 25;
@@ -52,12 +56,14 @@ export function Drawer({
 }: {
   docRef: DocumentRef;
   onClose: () => void;
+  /** For views that an action does not load again by itself. */
   onChanged?: () => void;
 }) {
   const dialog = useRef<HTMLDialogElement>(null);
   const [chosen, setChosen] = useState<Version>();
   const [draft, setDraft] = useState<Draft>();
   const [failure, setFailure] = useState<Error>();
+  const saving = useAction(setFailure);
   const [isRestoring, setRestoring] = useState(false);
   const [revert, setRevert] = useState<RevertRequest>();
   const [isDeleting, setDeleting] = useState(false);
@@ -80,33 +86,32 @@ export function Drawer({
   const [limit, setLimit] = useState(FIRST_VERSIONS);
   // Opening a document does not search the vaults.
   const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
-  const past = useQuery(signal => search<DocumentHistory>('history', historyKey, signal), [docRef, now, limit]);
-  useEffect(() => {
-    dialog.current?.showModal();
-  }, []);
+  const past = useQuery(
+    signal => search<DocumentHistory>('history', historyKey, signal),
+    [docRef, now, limit],
+    ON_REQUEST,
+  );
+  useModal(dialog);
   const changed = (): void => {
     setChosen(undefined);
     setDraft(undefined);
     setFailure(undefined);
-    reload();
     onChanged?.();
   };
-  const save = async (): Promise<void> => {
+  const save: Action = async writer => {
     const seen = failure instanceof ConcurrentChange ? failure.now : draft!.seen;
     setFailure(undefined);
-    try {
-      await replaceIfUnchanged(docRef, seen, parseEdited(draft!.text, true) as Row);
-      changed();
-    } catch (error) {
-      setFailure(error as Error);
-    }
+    const edited = parseEdited(draft!.text, true);
+    if (!isRow(edited)) throw new Error('A document is an object in { }. To delete it, cancel and press Delete.');
+    await replaceIfUnchanged(writer, docRef, seen, edited);
+    changed();
   };
-  const remove = async (): Promise<void> => {
+  const remove: Action = async writer => {
     const deleted = now!;
-    await replaceIfUnchanged(docRef, deleted, null);
-    notify('The document was deleted.', 'Undo', () => {
-      replaceIfUnchanged(docRef, null, deleted).then(() => onChanged?.(), notifyError);
-    });
+    await replaceIfUnchanged(writer, docRef, deleted, null);
+    notify('The document was deleted.', 'Undo', later =>
+      replaceIfUnchanged(later, docRef, null, deleted).then(onChanged),
+    );
     changed();
   };
   const isUnsaved = draft !== undefined && draft.text !== formatDocument(draft.seen);
@@ -175,7 +180,9 @@ export function Drawer({
           {past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
           <SearchProgress table="history" />
           {isPermissionError(past.error) ? (
-            <p class="muted">{past.error?.message}</p>
+            <div class="muted">
+              <Message text={past.error!.message} />
+            </div>
           ) : (
             <ErrorMessage error={past.error} />
           )}
@@ -214,7 +221,12 @@ export function Drawer({
               <button class="button" onClick={stopEditing}>
                 Cancel
               </button>
-              <button class="button main" onClick={save}>
+              <button
+                key="save"
+                class="button main"
+                aria-disabled={saving.isBusy}
+                onClick={() => void saving.run(save)}
+              >
                 Save
               </button>
             </>
@@ -261,12 +273,8 @@ export function Drawer({
         <EraseDialog
           table={`${docRef.db}.${docRef.table}`}
           keys={[docRef.key]}
-          onClose={isErased => {
-            setErasing(false);
-            if (!isErased) return;
-            onChanged?.();
-            onClose();
-          }}
+          onClose={() => setErasing(false)}
+          onStarted={onClose}
         />
       )}
       {isDeleting && (
@@ -284,6 +292,7 @@ export function Drawer({
           </p>
         </Dialog>
       )}
+      <Toasts within={dialog} />
     </dialog>
   );
 }

@@ -1,13 +1,15 @@
 // Dialog that erases rows with all their earlier versions, after a preview.
 import { useState } from 'preact/hooks';
-import { formatTime, msOf, plural } from '../format';
 import type { ErasureJob } from '../reql/rows';
 import { openBranch } from '../state/branch';
 import { parseDocument } from '../state/document_text';
-import { useQuery } from '../state/query';
+import { previewJob } from '../state/jobs';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
-import { Dialog, ErrorMessage, Field } from './controls';
-import { Progress, previewJob, startJob } from './jobs';
+import { Dialog, Field } from './controls';
+import { ErasureReport } from './erasure_report';
+import { ErrorMessage } from './message';
+import { Omissions } from './outcomes';
 
 export const canErase = (): boolean => isAdmin.value && openBranch === null;
 
@@ -20,94 +22,20 @@ function keyOf(line: string): unknown {
   }
 }
 
-function describeKey(job: ErasureJob, at: number): string {
-  const versions = job.versions[at];
-  const absence = job.not_there.includes(at) ? 'no current row' : '';
-  if (versions === undefined) return absence;
-  if (versions) return [plural(versions, 'version'), absence].filter(Boolean).join(', ');
-  return job.erased_before.includes(at)
-    ? 'no versions since it was last erased'
-    : 'no versions: check the key and its type';
-}
-
-const foundNothing = ({ versions }: ErasureJob): boolean => versions.length > 0 && !versions.some(Boolean);
-
-function Outcome({ job, keys }: { job: ErasureJob; keys: unknown[] }) {
-  const lost = job.lost_since && ` from ${formatTime(msOf(job.lost_since))} until now`;
-  return (
-    <div class="stack tight">
-      {job.warnings.map(warning => (
-        <p class="bad" key={warning}>
-          {warning}
-        </p>
-      ))}
-      <ul class="list">
-        {job.tables.map((one, at) => (
-          <li key={at}>
-            <strong class="grow wraps">
-              {one.table}
-              {one.is_copy ? ' (a copy)' : one.is_source && ' (a source)'}
-            </strong>
-            {one.is_dropped ? 'dropped' : plural(one.rows, 'current row')}
-          </li>
-        ))}
-      </ul>
-      <dl class="facts keys" tabIndex={0}>
-        {keys.map((key, at) => [
-          <dt key={at}>
-            <code class="wraps">{JSON.stringify(key)}</code>
-          </dt>,
-          <dd key={`${at}=`} class={job.versions?.[at] === 0 ? 'bad' : ''}>
-            {describeKey(job, at)}
-          </dd>,
-        ])}
-      </dl>
-      {job.purge && (
-        <p class="bad">
-          {job.dry_run
-            ? `The purge deletes the history of all tables and branches. The recovery window${lost ?? ''} will be lost.`
-            : `The bytes are removed from this cluster. The recovery window${lost ?? ''} is gone.`}
-        </p>
-      )}
-      {job.remains.length > 0 && (
-        <details open={job.purge}>
-          <summary>
-            {job.purge ? 'A purge does not reach these' : 'The bytes remain on disk, where no query returns them'}
-          </summary>
-          <ul class="stack tight" style={{ marginTop: '8px' }}>
-            {job.remains.map(({ where, what, until, not_before: earliest }) => (
-              <li key={where + what}>
-                <strong>
-                  {where}, {what}:
-                </strong>{' '}
-                until {until}
-                {earliest && `; ${formatTime(msOf(earliest))} at the earliest`}
-              </li>
-            ))}
-          </ul>
-        </details>
-      )}
-      <p class="muted">Not covered: dumps, exports, log files, and vaults that this cluster does not manage.</p>
-    </div>
-  );
-}
-
 interface Props {
   /** "db.table" */
   table: string;
   /** The keys to erase. By default, the user enters them. */
   keys?: unknown[];
-  /** isErased: the job was started, so the rows may be gone. */
-  onClose: (isErased: boolean) => void;
+  onClose: () => void;
+  onStarted?: () => void;
 }
 
-export function EraseDialog({ table, keys: given, onClose }: Props) {
+export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
   const [text, setText] = useState('');
   const [copies, setCopies] = useState(true);
   const [purge, setPurge] = useState(false);
   const [typed, setTyped] = useState('');
-  const [job, setJob] = useState<string>();
-  const [done, setDone] = useState<ErasureJob>();
   const keys =
     given ??
     text
@@ -123,34 +51,18 @@ export function EraseDialog({ table, keys: given, onClose }: Props) {
   } = useQuery(
     async signal => (keys.length ? previewJob<ErasureJob>('erasures', request, signal) : undefined),
     [request],
+    ON_REQUEST,
   );
-  if (job !== undefined)
-    return (
-      <Dialog
-        key="job"
-        title={
-          !done ? 'Erasing' : foundNothing(done) ? 'Found nothing to erase' : `Erased ${plural(done.key_count, 'key')}`
-        }
-        onClose={() => onClose(true)}
-      >
-        {done ? (
-          <Outcome job={done} keys={keys} />
-        ) : (
-          <Progress<ErasureJob> table="erasures" id={job} onDone={setDone} />
-        )}
-      </Dialog>
-    );
   return (
     <Dialog
       title={`Erase from ${table}?`}
       action="Erase"
       isDestructive
       isReady={preview !== undefined && typed === table}
-      onClose={() => onClose(false)}
-      onAction={async () => {
-        setJob(await startJob('erasures', request));
-        return false;
-      }}
+      onClose={onClose}
+      onAction={writer =>
+        writer.start({ table: 'erasures', title: `Erasure from ${table}`, row: request }).then(onStarted)
+      }
     >
       <p>This deletes the rows with all their earlier versions. No undo or restore returns them.</p>
       {!given && (
@@ -184,7 +96,8 @@ export function EraseDialog({ table, keys: given, onClose }: Props) {
           <h3>Preview</h3>
           {isLoading && <p class="muted">Reading the history …</p>}
           <ErrorMessage error={error} />
-          {preview && <Outcome job={preview} keys={keys} />}
+          {preview && <ErasureReport job={preview} keys={keys} />}
+          {preview && <Omissions job={preview} />}
         </div>
       )}
       <Field label={`Type ${table} to confirm`}>

@@ -5,7 +5,8 @@ import type { FileFormat } from '../files';
 import { bytes, plural } from '../format';
 import type { Term } from '../reql/terms';
 import { batchesOf, viewOptions } from '../state/session';
-import { Choice, Dialog, notify } from './controls';
+import { notify } from '../state/toasts';
+import { Choice, Dialog } from './controls';
 import { downloadResult } from './download';
 
 const MAX_JSON_BYTES = 200_000_000; // the browser holds all rows in memory

@@ -151,7 +151,10 @@ export function Grid({ label, rows, primaryKey = 'id', onOpen, onEnd, editing, s
       End: rows.length,
     }[event.key];
     const aside = { ArrowRight: 1, ArrowLeft: -1 }[event.key];
-    if (event.key === 'Enter' && rows[chosen.row] !== undefined) onOpen?.(rows[chosen.row], chosen.row);
+    if (event.key === 'Enter' && rows[chosen.row] !== undefined) {
+      event.preventDefault(); // or it would press the button that gets the focus, which closes the document again
+      onOpen?.(rows[chosen.row], chosen.row);
+    }
     if (event.key === 'F2') edit(chosen);
     if (down === undefined && aside === undefined) return;
     event.preventDefault();

@@ -1,7 +1,7 @@
 // An error boundary: a part that fails to render shows its error, and the rest of the page keeps working.
 import type { ComponentChildren } from 'preact';
 import { useEffect, useErrorBoundary } from 'preact/hooks';
-import { ErrorMessage } from './controls';
+import { ErrorMessage } from './message';
 
 interface Props {
   /** What the part shows. */

@@ -1,7 +1,7 @@
 // Wraps a component that is loaded when it is first shown.
 import type { ComponentType } from 'preact';
 import { useEffect, useState } from 'preact/hooks';
-import { ErrorMessage } from './controls';
+import { ErrorMessage } from './message';
 
 export function lazy<Props extends object>(load: () => Promise<{ default: ComponentType<Props> }>) {
   return function Lazy(props: Props) {

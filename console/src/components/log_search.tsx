@@ -23,7 +23,7 @@ export async function search<T>(table: SearchedTable, key: unknown[], outer?: Ab
   const others = (): Search[] => slow.peek().filter(one => one.control !== control);
   const poll = async (): Promise<void> => {
     const progress = system(table).get(r.expr(['progress', key]));
-    const found = await fetchNow<{ percent: number | null }>(progress).catch(() => null); // as from a leader of 0.7
+    const found = await fetchNow<{ percent: number | null }>(progress).catch(() => null); // the search reports it
     if (control.signal.aborted) return;
     slow.value = [...others(), { table, control, percent: found?.percent ?? 0 }];
     timer = setTimeout(poll, POLL_MS);

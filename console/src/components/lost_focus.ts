@@ -23,7 +23,8 @@ export function keepFocus(): void {
   new MutationObserver(() => {
     if (document.activeElement !== document.body || (focused[0]?.isConnected ?? true)) return;
     const hasLostDialog = focused.some(one => one instanceof HTMLDialogElement && !one.isConnected);
-    const heir = (hasLostDialog ? outsideDialogs : focused).find(one => one.isConnected);
+    const modal = [...document.querySelectorAll<HTMLElement>('dialog[open]')].at(-1); // all else is inert
+    const heir = (hasLostDialog ? outsideDialogs : focused).find(one => (modal ?? document).contains(one)) ?? modal;
     focused = [];
     if (heir) focusContainer(heir);
   }).observe(document.body, { childList: true, subtree: true });

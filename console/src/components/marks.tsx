@@ -3,9 +3,10 @@
 // Where marks would overlap, the likeliest accident is shown. The Time page lists all of them.
 import { useRef } from 'preact/hooks';
 import { count, formatTime } from '../format';
-import { ROUTINE_TIMES, type Range } from '../state/activity';
+import type { LargeWriteRow } from '../reql/rows';
+import { type Range } from '../state/activity';
 import { isUndo, undoneQueries } from '../state/undos';
-import { type WriteQuery, urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
+import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
 import { useRovingFocus } from './roving_focus';
 
 const SPACING_PX = 10, // pixels between two marks
@@ -13,32 +14,32 @@ const SPACING_PX = 10, // pixels between two marks
 const RANK = { single: 0, undone: 1, routine: 2, loop: 3, routineLoop: 4 };
 
 interface Mark {
-  write: WriteQuery;
+  write: LargeWriteRow;
   x: number;
   label: string;
   isLeft: boolean;
 }
 
 /** Whether a mark is faded: its query is routine, has been undone, or is itself an undo. */
-const isFaded = ({ query, times = 1 }: WriteQuery): boolean =>
-  times >= ROUTINE_TIMES || undoneQueries.value.has(query) || isUndo(query);
+const isFaded = ({ query, is_routine: isRoutine }: LargeWriteRow): boolean =>
+  isRoutine || undoneQueries.value.has(query) || isUndo(query);
 
 /** How likely a write is to be an accident, from 0 for the likeliest. An application's ordinary traffic is a loop. */
-function rankOf(write: WriteQuery): number {
+function rankOf(write: LargeWriteRow): number {
   if (undoneQueries.value.has(write.query) && !isUndo(write.query)) return RANK.undone;
   if (isLoop(write)) return isFaded(write) ? RANK.routineLoop : RANK.loop;
   return isFaded(write) ? RANK.routine : RANK.single;
 }
 
 /** The candidate labels of a mark, longest first. */
-function labelsOf(write: WriteQuery): string[] {
+function labelsOf(write: LargeWriteRow): string[] {
   const done = `${count(touchedRows(write))} ${write.deleted > write.changed ? 'deleted' : 'changed'}`;
   if (rankOf(write) === RANK.undone) return [`${done}, undone`, 'undone'];
   return [write.user ? `${done} by ${write.user}` : done, done];
 }
 
 /** Lays out the marks that fit into `width` pixels, by rank and then by size. */
-export function layOut(writes: WriteQuery[], { low, high }: Range, width: number): Mark[] {
+export function layOut(writes: LargeWriteRow[], { low, high }: Range, width: number): Mark[] {
   const candidates = writes
     .map(write => ({ write, rank: rankOf(write), x: (width * (Date.parse(write.time) - low)) / (high - low) }))
     .filter(({ x }) => x >= 0 && x <= width)
@@ -70,13 +71,13 @@ export function layOut(writes: WriteQuery[], { low, high }: Range, width: number
   return marks.sort((a, b) => a.x - b.x);
 }
 
-export function Marks({ writes, view, width }: { writes: WriteQuery[]; view: Range; width: number }) {
+export function Marks({ writes, view, width }: { writes: LargeWriteRow[]; view: Range; width: number }) {
   const container = useRef<HTMLElement>(null);
   useRovingFocus(container);
   return (
     <nav class="marks" aria-label="Queries that changed many rows" ref={container}>
       {layOut(writes, view, width).map(({ write, x, label, isLeft }) => {
-        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${isLoop(write) ? ` in ${count(write.queries!)} queries` : ''}${undoneQueries.value.has(write.query) ? ', undone' : ''}`;
+        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${write.queries > 1 ? ` in ${count(write.queries)} queries` : ''}${undoneQueries.value.has(write.query) ? ', undone' : ''}`;
         return (
           <a
             key={write.query}

@@ -6,8 +6,8 @@ import { Icon } from './icons';
 export function Menu({ label, children }: { label: string; children: ComponentChildren }) {
   const element = useRef<HTMLDetailsElement>(null);
   useEffect(() => {
+    const menu = element.current!; // the ref is cleared before this listener is removed
     const close = (event: Event): void => {
-      const menu = element.current!;
       if (!menu.open || (event.type !== 'click' && menu.contains(event.target as Node))) return;
       const isOwnButton = menu.querySelector('summary')!.contains(event.target as Node);
       if (!isOwnButton) menu.open = false;

@@ -1,13 +1,14 @@
 // The restore dialog: selection, destination, preview and progress.
 import { useState } from 'preact/hooks';
-import { count, plural, formatTime } from '../format';
-import { useQuery } from '../state/query';
-import { href } from '../state/route';
-import { loadCatalog } from '../state/catalog';
+import { count, formatTime, localIso } from '../format';
+import { previewJob } from '../state/jobs';
+import { ON_REQUEST, useQuery } from '../state/query';
+import { loadCatalog, namesIn } from '../state/catalog';
 import type { RestoreJob } from '../reql/rows';
-import { Choice, Dialog, Field, ErrorMessage, notify } from './controls';
+import { Choice, Dialog, Field } from './controls';
 import { Gaps } from './gaps';
-import { Progress, startJob, previewJob } from './jobs';
+import { ErrorMessage } from './message';
+import { Omissions } from './outcomes';
 
 /** to: the recovery target. names: "db" or "db.table"; empty means everything. all: the names to choose from; by
  *  default, all that existed at the viewed time. */
@@ -15,28 +16,29 @@ export interface RestoreRequest {
   to: string;
   names: string[];
   all?: string[];
+  /** For a target that is no time. */
+  title?: string;
 }
 
-const stamp = (to: string): string => {
-  const ms = Date.parse(to);
-  return Number.isNaN(ms) ? 'restored' : new Date(ms).toISOString().replace(/[-:]/g, '').slice(0, 15).replace('T', '_');
-};
+/** A time as a part of a name. It is in the browser's zone, like the dialog's title. */
+const stamp = (ms: number): string =>
+  Number.isNaN(ms) ? 'restored' : localIso(ms).replace(/[-:]/g, '').replace('T', '_');
+
+/** The server advises fields of its job, for which this dialog has its own controls. */
+const withOwnAdvice = (error: Error): Error =>
+  new Error(
+    error.message.replace(/Restore it under another name with `as`.*/s, 'Change the suffix, or select “In place”.'),
+  );
 
 export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; onClose: () => void }) {
   const [name, setName] = useState(initial.names[0] ?? '');
   const { value: all = [] } = useQuery(
-    async signal =>
-      initial.all ??
-      (await loadCatalog(false, signal)).flatMap(db => [
-        db.name,
-        ...db.tables.map(table => `${db.name}.${table.name}`),
-      ]),
+    async signal => initial.all ?? namesIn(await loadCatalog(false, signal)),
     [initial.to],
   );
   const [where, setWhere] = useState<'beside' | 'replace'>('beside');
-  const [suffix, setSuffix] = useState(`_${stamp(initial.to)}`);
-  const [job, setJob] = useState<string>();
-  const [done, setDone] = useState<RestoreJob>();
+  const ms = initial.title ? NaN : Date.parse(initial.to); // browsers find a date in almost any text
+  const [suffix, setSuffix] = useState(`_${stamp(ms)}`);
   const request = {
     to: initial.to,
     ...(name ? { [name.includes('.') ? 'tables' : 'databases']: [name] } : {}),
@@ -45,38 +47,10 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
   const { value, error, isLoading, reload } = useQuery(
     signal => previewJob<RestoreJob>('restores', request, signal),
     [request],
+    ON_REQUEST,
   );
   const plan = isLoading || error ? undefined : value;
-  const ms = Date.parse(initial.to);
-  const title = `Restore ${Number.isNaN(ms) ? initial.to : `to ${formatTime(ms, true)}`}`;
-  if (job !== undefined) {
-    return (
-      <Dialog title={title} onClose={onClose}>
-        <Progress<RestoreJob>
-          table="restores"
-          id={job}
-          onDone={received => {
-            setDone(received);
-            notify(`${plural(received.restored.length, 'table')} restored.`);
-          }}
-        />
-        {done?.warnings?.map(warning => (
-          <p key={warning} class="note">
-            {warning}
-          </p>
-        ))}
-        {done && (
-          <p>
-            {done.restored.map(full => (
-              <a key={full} class="row" href={href(['data', ...full.split('.')])} onClick={onClose}>
-                {full}
-              </a>
-            ))}
-          </p>
-        )}
-      </Dialog>
-    );
-  }
+  const title = initial.title ?? `Restore to ${formatTime(ms, true)}`;
   const sums = (plan?.effects ?? []).reduce(
     (sum, one) => ({
       inserted: sum.inserted + one.inserted,
@@ -92,15 +66,18 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
       action={where === 'replace' ? 'Replace' : 'Restore'}
       isDestructive={where === 'replace'}
       isReady={plan !== undefined}
-      onAction={async () => {
-        // Restore the log index that was previewed: a target such as "latest" may resolve differently by now.
-        setJob(await startJob('restores', { ...request, to: `index:${plan!.log_index}` }));
-        return new Promise(() => undefined);
-      }}
+      // A time is restored at the log index that was previewed. The other target, a drop, names its index.
+      onAction={writer =>
+        writer.start({
+          table: 'restores',
+          title,
+          row: { ...request, to: Number.isNaN(ms) ? initial.to : `index:${plan!.log_index}` },
+        })
+      }
     >
       <Field label="Source">
         <select value={name} onChange={event => setName(event.currentTarget.value)}>
-          <option value="">Everything</option>
+          {!initial.all && <option value="">Everything</option>}
           {all.map(one => (
             <option key={one} value={one}>
               {one}
@@ -133,7 +110,8 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
       <div class="card" aria-live="polite">
         <h3>Preview</h3>
         {!plan && !error && <p class="muted">Counting …</p>}
-        <ErrorMessage error={error} />
+        <ErrorMessage error={error && withOwnAdvice(error)} />
+        {plan && <Omissions job={plan} />}
         {plan && (
           <p>
             Rows to insert: <strong>{count(sums.inserted)}</strong>, to change: <strong>{count(sums.changed)}</strong>,
@@ -154,7 +132,7 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
         <Gaps gaps={plan?.not_in_step} />
         {plan && (plan.effects?.length ?? 0) > 1 && (
           <div style={{ maxHeight: '200px', overflow: 'auto' }}>
-            <table class="plain">
+            <table class="plain stacks">
               <thead>
                 <tr>
                   <th>Table</th>
@@ -166,10 +144,16 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
               <tbody>
                 {plan.effects!.map(one => (
                   <tr key={one.table}>
-                    <td>{one.table}</td>
-                    <td class="right">{count(one.inserted)}</td>
-                    <td class="right">{count(one.changed)}</td>
-                    <td class="right">{count(one.deleted)}</td>
+                    <td class="whole">{one.table}</td>
+                    <td class="right" data-label="Insert">
+                      {count(one.inserted)}
+                    </td>
+                    <td class="right" data-label="Change">
+                      {count(one.changed)}
+                    </td>
+                    <td class="right" data-label="Delete">
+                      {count(one.deleted)}
+                    </td>
                   </tr>
                 ))}
               </tbody>

@@ -6,7 +6,10 @@ const STOPS = 'a, button, summary';
 
 /** container: holds the list's links and buttons. The initial tab stop is the link to the current page. */
 export function useRovingFocus(container: RefObject<HTMLElement | null>): void {
-  const all = (): HTMLElement[] => [...container.current!.querySelectorAll<HTMLElement>(STOPS)];
+  const all = (): HTMLElement[] =>
+    [...container.current!.querySelectorAll<HTMLElement>(STOPS)].filter(
+      one => !container.current!.contains(one.closest('dialog')),
+    );
   const stopAt = (current: HTMLElement | null | undefined): void => {
     for (const one of all()) one.tabIndex = one === current ? 0 : -1;
   };

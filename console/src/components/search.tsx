@@ -1,16 +1,18 @@
 // Ctrl+K: finds a page, task, database, table, index or server by part of its name.
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { type Term, r, system } from '../reql/terms';
+import { system } from '../reql/terms';
+import { loadCatalog } from '../state/catalog';
 import { useQuery } from '../state/query';
-import { go } from '../state/route';
+import { go, viewedTime } from '../state/route';
 import { canOpen } from '../state/permissions';
 import { isAdmin } from '../state/server';
-import { fetchViewed, fetchNow } from '../state/session';
+import { fetchNow } from '../state/session';
 
 interface Destination {
   name: string;
   kind: string;
   path: string[];
+  parameters?: Record<string, string>;
 }
 
 const PAGES: Destination[] = [
@@ -34,28 +36,24 @@ const TASKS: (Destination & { isForAdmin?: true })[] = [
   { name: 'Query history', kind: 'page', path: ['time', 'writes'] },
   { name: 'Restore to a point in time', kind: 'task', path: ['time'], isForAdmin: true },
   { name: 'Restore a dropped table (undrop)', kind: 'task', path: ['time'], isForAdmin: true },
+  {
+    name: 'Compare two points in time (diff)',
+    kind: 'task',
+    path: ['time'],
+    parameters: { from: '' },
+    isForAdmin: true,
+  },
   { name: 'Take a backup', kind: 'task', path: ['backups'], isForAdmin: true },
 ];
 const MAX_RESULTS = 40;
 
 async function loadDestinations(): Promise<Destination[]> {
-  const databases = await fetchViewed<[string, [string, string[]][]][]>(
-    r
-      .dbList()
-      .filter((name: Term) => name.ne('rethinkdb'))
-      .map((db: Term) => [
-        db,
-        r
-          .db(db)
-          .tableList()
-          .map((table: Term) => [table, r.db(db).table(table).indexList()]),
-      ]),
-  );
+  const databases = await loadCatalog(viewedTime.value === null);
   const servers = await fetchNow<string[]>(system('server_config')('name').coerceTo('array')).catch(() => []);
   return [
-    ...databases.flatMap(([db, tables]) => [
+    ...databases.flatMap(({ name: db, tables }) => [
       { name: db, kind: 'database', path: ['data', db] },
-      ...tables.flatMap(([table, indexes]) => [
+      ...tables.flatMap(({ name: table, indexes }) => [
         { name: `${db}.${table}`, kind: 'table', path: ['data', db, table] },
         ...indexes.map(index => ({
           name: `${db}.${table}.${index}`,
@@ -95,7 +93,7 @@ export function Search({ onClose }: { onClose: () => void }) {
   const open = (one: Destination | undefined): void => {
     if (one) {
       onClose();
-      go(one.path);
+      go(one.path, one.parameters);
     }
   };
   const navigate = (event: KeyboardEvent): void => {

@@ -1,6 +1,6 @@
 // A slider over a time range that shows writes, base backups, drops and gaps.
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { count, day, plural, formatTime } from '../format';
+import { day, plural, formatTime } from '../format';
 import type { DropRow } from '../reql/rows';
 import { type Range, type Span, span } from '../state/activity';
 import { serverStatus } from '../state/server';
@@ -17,17 +17,14 @@ const TICKS = [
 ];
 
 /** The SVG path of the write histogram. The scale is logarithmic, so that a few writes remain visible next to many. */
-export function writesPath({ activity, low: first, stepMs }: Span, { low, high }: Range): string {
-  if (!activity) return '';
-  const steps = activity.written
-    .map((written, at) => ({ at: first + at * stepMs, changes: written + activity.deleted[at]! }))
-    .filter(({ at, changes }) => changes && at + stepMs > low && at < high);
-  const max = Math.max(...steps.map(({ changes }) => changes), FULL_BAR_CHANGES);
-  const width = (100 * stepMs) / (high - low);
-  return steps
-    .map(({ at, changes }) => {
-      const height = (24 * Math.log1p(changes)) / Math.log1p(max);
-      return `M${((100 * (at - low)) / (high - low)).toFixed(3)} 24v${(-height).toFixed(2)}h${Math.max(width * 0.8, 0.05).toFixed(3)}V24z`;
+export function writesPath({ activity }: Span, { low, high }: Range): string {
+  const bars = (activity?.bars ?? []).filter(bar => bar.high > low && bar.low < high);
+  const max = Math.max(...bars.map(({ rows }) => rows), FULL_BAR_CHANGES);
+  return bars
+    .map(bar => {
+      const height = (24 * Math.log1p(bar.rows)) / Math.log1p(max),
+        width = (100 * (bar.high - bar.low)) / (high - low);
+      return `M${((100 * (bar.low - low)) / (high - low)).toFixed(3)} 24v${(-height).toFixed(2)}h${Math.max(width * 0.8, 0.05).toFixed(3)}V24z`;
     })
     .join('');
 }
@@ -203,8 +200,7 @@ export function Strip({ span: shown, view = shown, chosen, onChoose, label, unti
   );
 }
 
-function changesAt({ activity, low, stepMs }: Span, ms: number): string {
-  const container = Math.floor((ms - low) / stepMs);
-  const rows = (activity?.written[container] ?? 0) + (activity?.deleted[container] ?? 0);
-  return rows ? ` · ${count(rows)} changes` : '';
+function changesAt({ activity }: Span, ms: number): string {
+  const bar = activity?.bars.find(one => one.low <= ms && ms < one.high);
+  return bar ? ` · ${plural(bar.rows, 'change')}` : '';
 }

@@ -1,6 +1,7 @@
 // The time bar at the top of every page, from the earliest restorable time to now. It selects the viewed time.
 // In a branch, it shows the branch's name instead.
 import { formatTime } from '../format';
+import { Outdated } from '../state/query';
 import { viewAt, viewedTime, viewedMs, page, path } from '../state/route';
 import { activityError, hasHistory, span } from '../state/activity';
 import { openBranch } from '../state/branch';
@@ -43,6 +44,9 @@ export function TimeBar() {
             Back to now
           </button>
         </div>
+      )}
+      {activityError.value instanceof Outdated && !isElsewhere && (
+        <p class="muted">This timeline is from {formatTime(activityError.value.loadedMs, true)}.</p>
       )}
       {isLoading && !isElsewhere && <div class="strip" aria-busy="true" />}
       {span.value && !isElsewhere && (

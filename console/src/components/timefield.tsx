@@ -1,9 +1,7 @@
 // Date and time inputs in the browser's time zone.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { localIso } from '../format';
 import { Field } from './controls';
-
-const typed = (ms: number): string =>
-  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
 
 const LATEST = '9999-12-31T23:59:59'; // with this limit, the year ends after four digits
 
@@ -22,7 +20,7 @@ export function TimeInput({
   const draft = useRef<'none' | 'begun' | 'edited'>('none');
   const [, setRound] = useState(0);
   useLayoutEffect(() => {
-    const text = value === null ? '' : typed(value),
+    const text = value === null ? '' : localIso(value),
       input = field.current!;
     if (draft.current === 'none' && (input.value !== text || input.validity.badInput)) input.value = text;
   });
@@ -31,9 +29,11 @@ export function TimeInput({
     setRound(round => round + 1); // shows `value` again
   };
   const commit = (): void => {
-    const { value: text, validity } = field.current!;
-    if (draft.current === 'edited' && !validity.badInput) onChange(text ? Date.parse(text) : null);
+    if (field.current === null) return; // a field that is removed loses the focus
+    const { value: text, validity } = field.current;
+    const isChanged = draft.current === 'edited' && !validity.badInput;
     discard();
+    if (isChanged) onChange(text ? Date.parse(text) : null);
   };
   const onKeyDown = (event: KeyboardEvent): void => {
     if (event.key === 'Escape') discard();

@@ -1,17 +1,20 @@
 // The versions of a document with their user and query, and the dialogs that revert or restore one.
 import { useRef, useState } from 'preact/hooks';
 import { formatTime } from '../format';
+import type { Action, Writer } from '../state/actions';
 import { openBranch } from '../state/branch';
 import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
-import { useQuery } from '../state/query';
+import { previewJob } from '../state/jobs';
+import { ON_REQUEST, useQuery } from '../state/query';
 import type { UndoJob, VersionRow } from '../reql/rows';
 import { isAdmin } from '../state/server';
 import { session } from '../state/session';
+import { notify } from '../state/toasts';
 import { urlOf } from '../state/writes';
-import { Dialog, ErrorMessage, Pill, notify, notifyError } from './controls';
+import { Dialog, Pill } from './controls';
 import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
 import { Icon } from './icons';
-import { previewJob, startJob, waitForJob } from './jobs';
+import { ErrorMessage } from './message';
 import { useRovingFocus } from './roving_focus';
 
 export interface Version extends VersionRow {
@@ -95,6 +98,9 @@ function Item({
   );
 }
 
+/** Concurrent queries can share a log entry. */
+const idOf = ({ log_index: index, query }: Version): string => `${index} ${query}`;
+
 /** versions: newest first. onRevert: undefined if the user cannot write. */
 export function Versions({
   versions,
@@ -112,10 +118,10 @@ export function Versions({
   return (
     <ul class="versions" ref={container}>
       {versions.map((version, at) => {
-        const isChosen = version.log_index === chosen?.log_index;
+        const isChosen = chosen !== undefined && idOf(version) === idOf(chosen);
         return (
           <Item
-            key={version.log_index}
+            key={idOf(version)}
             version={version}
             before={versions.find((older, position) => position > at && older.table_id === version.table_id)}
             isNewest={at === 0}
@@ -135,7 +141,6 @@ function ConfirmWrite({
   docRef,
   now,
   next,
-
   message,
   onClose,
   onDone,
@@ -144,16 +149,13 @@ function ConfirmWrite({
   docRef: DocumentRef;
   now: Row | null;
   next: Row | null;
-
   message: string;
   onClose: () => void;
   onDone: () => void;
 }) {
-  const write = async (): Promise<void> => {
-    const written = await replaceIfUnchanged(docRef, now, next);
-    notify(message, 'Undo', () => {
-      replaceIfUnchanged(docRef, written, now).then(onDone, notifyError);
-    });
+  const write: Action = async writer => {
+    const written = await replaceIfUnchanged(writer, docRef, now, next);
+    notify(message, 'Undo', later => replaceIfUnchanged(later, docRef, written, now).then(onDone));
     onDone();
   };
   const isAny = JSON.stringify(now) !== JSON.stringify(next);
@@ -199,14 +201,17 @@ export function RevertDialog({ revert, ...props }: DialogProps & { revert: Rever
   const { version, field } = revert;
   if (field === undefined) return <UndoVersion {...props} version={version} />;
   const name = field.path.join('.');
-  return (
-    <ConfirmWrite
-      {...props}
-      title={`Revert ${name}?`}
-      next={props.now && withField(props.now, field.path, field.old)}
-      message={`${name} was reverted.`}
-    />
-  );
+  let next: Row | null;
+  try {
+    next = props.now && withField(props.now, field.path, field.old);
+  } catch (error) {
+    return (
+      <Dialog title={`${name} cannot be reverted`} onClose={props.onClose}>
+        <ErrorMessage error={error as Error} />
+      </Dialog>
+    );
+  }
+  return <ConfirmWrite {...props} title={`Revert ${name}?`} next={next} message={`${name} was reverted.`} />;
 }
 
 /** Undoes the query of a version in this document only, like `rewinddb undo QUERY --table T --key K`. */
@@ -222,19 +227,16 @@ function UndoVersion({ version, docRef, onClose, onDone }: DialogProps & { versi
     value: plan,
     error,
     isLoading,
-  } = useQuery(signal => previewJob<UndoJob>('undos', request, signal), [request]);
-  const run = async (undo: Record<string, unknown>): Promise<UndoJob> => {
-    const job = await waitForJob<UndoJob>('undos', await startJob('undos', undo));
-    onDone();
-    return job;
-  };
-  const apply = async (): Promise<void> => {
-    const { undo, conflicts } = await run(request);
+  } = useQuery(signal => previewJob<UndoJob>('undos', request, signal), [request], ON_REQUEST);
+  const run = (writer: Writer, row: Record<string, unknown>): Promise<UndoJob> =>
+    writer.finish<UndoJob>({ table: 'undos', title: 'Undo', row }).finally(onDone);
+  const apply: Action = async writer => {
+    const { undo, conflicts } = await run(writer, request);
     if (undo === null) throw new Error('Nothing was reverted: the document has changed since the preview.');
     notify(
       conflicts.length ? 'The change was reverted, except for its conflicts.' : 'The change was reverted.',
       'Undo',
-      () => void run({ queries: [undo] }).catch(notifyError),
+      later => run(later, { queries: [undo] }),
     );
   };
   const hasChanges = plan !== undefined && plan.changed + plan.inserted + plan.deleted > 0;

@@ -1,16 +1,14 @@
 // Dialogs that create, rename or drop a database or table.
 import { useState } from 'preact/hooks';
-import { count } from '../format';
-import { Dialog, Field, notify } from '../components/controls';
+import { Dialog, Field } from '../components/controls';
+import { day, plural } from '../format';
 import { r, system } from '../reql/terms';
 import { dialog } from '../state/data_dialog';
 import { go } from '../state/route';
 import type { DatabaseName } from '../state/catalog';
-import { refreshActivity } from '../state/activity';
-import { recoveryWindow } from '../state/server';
-import { fetchNow, write } from '../state/session';
+import { recoveryWindow, serverStatus } from '../state/server';
 import { openBranch } from '../state/branch';
-import { keptUntil, undrop } from './undrop';
+import { notify } from '../state/toasts';
 
 const NAME = {
   pattern: '[A-Za-z0-9_\\-]+',
@@ -21,7 +19,18 @@ const NAME = {
   title: 'Letters, digits, _ and -',
 } as const;
 
-export function DataDialog({ databases, reload }: { databases: DatabaseName[]; reload: () => void }) {
+/** Describes how long the vault with the longest retention can restore the current state. */
+function keptUntil(): string {
+  const days = (serverStatus.value?.vaults ?? []).map(vault =>
+    vault.retention ? Number(vault.retention.window_days ?? 0) : Infinity,
+  );
+  const longest = Math.max(...days);
+  return Number.isFinite(longest) && longest > 0
+    ? `until ${day(Date.now() + longest * 86_400_000)}`
+    : 'as long as a vault retains this point in time';
+}
+
+export function DataDialog({ databases }: { databases: DatabaseName[] }) {
   const [name, setName] = useState('');
   const [key, setKey] = useState('id');
   const request = dialog.value;
@@ -31,10 +40,6 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
     setKey('id');
   };
   if (request === null) return null;
-  const after = (): void => {
-    reload();
-    refreshActivity();
-  };
   if (request.kind === 'database') {
     return (
       <Dialog
@@ -42,9 +47,8 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
         action="Create"
         isReady={name !== ''}
         onClose={close}
-        onAction={async () => {
-          await fetchNow(r.dbCreate(name));
-          after();
+        onAction={async writer => {
+          await writer.write(r.dbCreate(name));
           go(['data', name]);
         }}
       >
@@ -61,9 +65,8 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
         action="Create"
         isReady={name !== ''}
         onClose={close}
-        onAction={async () => {
-          await fetchNow(r.db(request.db).tableCreate(name, { primaryKey: key }));
-          after();
+        onAction={async writer => {
+          await writer.write(r.db(request.db).tableCreate(name, { primaryKey: key }));
           go(['data', request.db, name]);
         }}
       >
@@ -83,9 +86,8 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
         action="Rename"
         isReady={name !== ''}
         onClose={close}
-        onAction={async () => {
-          await write(system('db_config').filter({ name: request.db }).update({ name }));
-          after();
+        onAction={async writer => {
+          await writer.write(system('db_config').filter({ name: request.db }).update({ name }));
           go(['data', name]);
         }}
       >
@@ -109,20 +111,20 @@ export function DataDialog({ databases, reload }: { databases: DatabaseName[]; r
       action="Drop"
       isReady={name === (request.table ?? request.db)}
       onClose={close}
-      onAction={async () => {
-        await fetchNow(request.table === undefined ? r.dbDrop(request.db) : r.db(request.db).tableDrop(request.table));
-        after();
+      onAction={async writer => {
+        await writer.write(
+          request.table === undefined ? r.dbDrop(request.db) : r.db(request.db).tableDrop(request.table),
+        );
         go(['data']);
-        notify(
-          `${what} was dropped.`,
-          recoveryWindow.value && tables.length ? 'Undrop' : undefined,
-          () => void undrop(what, reload),
+        notify(`${what} was dropped.`, recoveryWindow.value && tables.length ? 'Undrop' : undefined, later =>
+          later.start({ table: 'restores', title: `Undrop ${what}`, row: { undrop: what } }),
         );
       }}
     >
       <p>
-        {request.table === undefined ? `${count(tables.length)} tables with ` : ''}
-        {areCounted ? count(rows) : request.table === undefined ? 'all' : 'All'} documents are deleted.{' '}
+        {request.table === undefined ? `${plural(tables.length, 'table')} with ` : ''}
+        {areCounted ? plural(rows, 'document') : request.table === undefined ? 'all documents' : 'All documents'} will
+        be deleted.{' '}
         {openBranch !== null ? (
           `This affects only the branch ${openBranch}.`
         ) : recoveryWindow.value ? (

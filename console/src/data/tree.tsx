@@ -1,7 +1,7 @@
 // The sidebar of the Data page: databases, tables and dropped tables.
 import { useRef, useState } from 'preact/hooks';
-import { count, formatTime } from '../format';
-import { ErrorMessage } from '../components/controls';
+import { ErrorMessage, Message } from '../components/message';
+import { count } from '../format';
 import { Icon } from '../components/icons';
 import { Menu } from '../components/menu';
 import { useRovingFocus } from '../components/roving_focus';
@@ -9,7 +9,7 @@ import type { QueryState } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { href, viewedTime, path } from '../state/route';
 import type { DatabaseName } from '../state/catalog';
-import { droppedTables, undrop } from './undrop';
+import { Undrop, describeDrop, describeOlder, useDropped } from './dropped';
 
 export function Databases({ catalog, canCreate }: { catalog: QueryState<DatabaseName[]>; canCreate: boolean }) {
   const [text, setText] = useState('');
@@ -19,7 +19,7 @@ export function Databases({ catalog, canCreate }: { catalog: QueryState<Database
   const isNow = viewedTime.value === null;
   const databases = catalog.value ?? [];
   const total = databases.reduce((sum, one) => sum + one.tables.length, 0);
-  const dropped = isNow ? droppedTables(catalog.value) : [];
+  const dropped = useDropped(isNow ? catalog.value : undefined);
   return (
     <nav class="tables" ref={container} aria-label="Databases and tables">
       <div class="row apart">
@@ -102,26 +102,28 @@ export function Databases({ catalog, canCreate }: { catalog: QueryState<Database
           </section>
         );
       })}
-      {dropped.length > 0 && (
+      {dropped.shown.length > 0 && (
         <section>
           <div class="base">
             <h2 class="muted">Dropped</h2>
           </div>
           <ul>
-            {dropped.slice(0, 20).map(drop => (
+            {dropped.shown.map(drop => (
               <li key={drop.uuid} class="row gone">
-                <span class="grow truncate muted" title={`dropped ${formatTime(Date.parse(drop.time), true)}`}>
+                <span class="grow truncate muted" title={drop.table}>
                   {drop.table}
                   <br />
-                  <small>{formatTime(Date.parse(drop.time))}</small>
+                  <small>{describeDrop(drop)}</small>
                 </span>
-                <button class="button" onClick={() => void undrop(drop.table, catalog.reload, drop.log_index)}>
-                  <Icon name="undo" size={16} />
-                  Undrop
-                </button>
+                <Undrop drop={drop} />
               </li>
             ))}
           </ul>
+          {dropped.more > 0 && (
+            <div class="muted">
+              <Message text={describeOlder(dropped.more)} />
+            </div>
+          )}
         </section>
       )}
     </nav>

@@ -31,8 +31,8 @@ async function adviceFor(query: string, signal: AbortSignal) {
   return { db, table, index, field: path };
 }
 
-export function IndexAdvice({ query, onCreated }: { query: string; onCreated: () => void }) {
-  const { value: advice, reload } = useQuery(signal => adviceFor(query, signal), [query]);
+export function IndexAdvice({ query }: { query: string }) {
+  const { value: advice } = useQuery(signal => adviceFor(query, signal), [query]);
   if (!advice) return null;
   const [db, table, index, ...path] = [advice.db, advice.table, advice.index, ...advice.field].map(name =>
     JSON.stringify(name),
@@ -47,15 +47,7 @@ export function IndexAdvice({ query, onCreated }: { query: string; onCreated: ()
         </p>
         <pre class="wraps">{`r.db(${db}).table(${table}).indexCreate(${index}${definition})`}</pre>
       </div>
-      {viewedTime.value === null && (
-        <CreateIndex
-          advice={advice}
-          onCreated={() => {
-            reload();
-            onCreated();
-          }}
-        />
-      )}
+      {viewedTime.value === null && <CreateIndex advice={advice} />}
     </div>
   );
 }

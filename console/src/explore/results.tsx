@@ -1,14 +1,15 @@
 // Shows a query's result as a table, a tree, JSON or a profile.
 import { useMemo, useState } from 'preact/hooks';
 import { count, decodePseudoType, plural, plain, seconds, formatTime } from '../format';
-import { type FileFormat, jsonChunks } from '../files';
+import { type FileFormat, jsonChunks, ungrouped } from '../files';
 import { downloadResult } from '../components/download';
-import { Choice, Empty, copy, notify, notifyError } from '../components/controls';
+import { Choice, Empty, copy } from '../components/controls';
 import { Tree } from '../components/document';
 import { Grid } from '../components/grid';
 import { Icon } from '../components/icons';
 import type { ProfileTask } from '../reql/rows';
 import { viewedTime } from '../state/route';
+import { notify, notifyError } from '../state/toasts';
 
 export interface Result {
   rows: unknown[];
@@ -44,9 +45,11 @@ export function summaryOf(result: Result): string {
   const size = list ? plural(list.length, isGrouped(result) ? 'group' : 'row') : 'one value';
   if (result.isLive && result.rows.length) return `${size}, ${result.isOpen ? 'live' : 'no longer updated'}`;
   return result.isFeed
-    ? `${plural(result.total, 'change')}${result.isOpen ? ', waiting for more' : ''}`
+    ? `${plural(result.total, 'change')}${isCut(result) ? `, of which the newest ${count(result.rows.length)} are kept` : ''}${result.isOpen ? ', waiting for more' : ''}`
     : `${size}${result.isOpen || result.isTruncated ? ', and more,' : ''} in ${seconds(result.tookMs / 1000)}`;
 }
+
+const isCut = ({ isFeed, isLive, rows, total }: Result): boolean => isFeed && !isLive && rows.length < total;
 
 const isGrouped = ({ rows, isValue }: Result): boolean =>
   isValue && (rows[0] as { $reql_type$?: string } | null)?.$reql_type$ === 'GROUPED_DATA';
@@ -131,10 +134,15 @@ export function Results({
     const isWhole = !result.isOpen || result.isFeed;
     try {
       if (!isWhole) setReading(list!.length);
-      const rows = isWhole ? (result.isValue ? result.rows[0] : result.rows) : await onAll(setReading);
+      const rows = isWhole ? (result.isValue ? ungrouped(result.rows[0]) : result.rows) : await onAll(setReading);
       await use(rows);
       const size = Array.isArray(rows) ? plural(rows.length, 'row') : 'The value';
-      notify(`${size} ${done}.${result.isTruncated ? ' There are more: the query ended before they were read.' : ''}`);
+      const older = isCut(result)
+        ? ` The ${count(result.total - result.rows.length)} older changes were not kept.`
+        : '';
+      notify(
+        `${size} ${done}.${older}${result.isTruncated ? ' There are more: the query ended before they were read.' : ''}`,
+      );
     } catch (failure) {
       notifyError(failure);
     } finally {

@@ -5,6 +5,7 @@ import { useRef, useState } from 'preact/hooks';
 import { seconds } from '../format';
 import { Connection } from '../reql/connection';
 import { r } from '../reql/terms';
+import { invalidate } from '../state/query';
 import { trackError } from '../state/session';
 import type { Editor } from './editor';
 import { ifSlow } from './index_advice';
@@ -19,7 +20,8 @@ import { SourceError } from './script/source';
 import { isLiveQuery } from './script/trees';
 
 const FIRST_ROWS = 200,
-  FEED_ROWS = 1000,
+  FEED_ROWS = 100_000,
+  FEED_CHARACTERS = 100_000_000,
   PAUSE_MS = 200,
   OUTPUT_CHARACTERS = 100_000,
   MAX_HISTORY = 20;
@@ -145,16 +147,21 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
 
   /** Reads a changefeed until it ends. */
   const readFeed = async (generation: number, token: number): Promise<void> => {
+    let characters = 0;
     while (now.generation === generation) {
       const response = await connection.next(token);
       if (now.generation !== generation) return;
       const incoming = [...response.items].reverse();
+      const isFull = (characters += JSON.stringify(incoming).length) > FEED_CHARACTERS;
       setResult(
         old =>
           old && {
             ...old,
             total: old.total + incoming.length,
-            rows: incoming.length && !old.isLive ? [...incoming, ...old.rows].slice(0, FEED_ROWS) : old.rows,
+            rows:
+              incoming.length && !old.isLive
+                ? [...incoming, ...old.rows].slice(0, isFull ? old.rows.length || 1 : FEED_ROWS)
+                : old.rows,
             isOpen: response.isPartial,
             ...(old.isLive && latestOf(response.items)),
           },
@@ -218,7 +225,7 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
       setStale(false);
       const source = tableOf(raw, database);
       const found = {
-        rows: response.items,
+        rows: response.isFeed ? response.items.toReversed() : response.items, // the newest change first
         isValue: response.isValue,
         isFeed: response.isFeed,
         isOpen: response.isPartial,
@@ -243,6 +250,7 @@ export function useRunner(onDone: (draft: Draft) => void): Runner {
     };
     const offerUndo = (): void => {
       const { rows, uncounted, drops } = execution.written;
+      if (execution.hasWritten) invalidate();
       if (now.script === script && (rows || uncounted || drops))
         setWritten({ ...execution.written, beganMs, endedMs: Date.now() });
     };

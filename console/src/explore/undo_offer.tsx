@@ -3,13 +3,14 @@
 // Invariant: there is no Undo while something that the run dropped is still gone. The run may have copied those rows,
 // and the undo would delete the only copy.
 import { useState } from 'preact/hooks';
+import { ActionButton } from '../components/action';
+import { ErrorMessage } from '../components/message';
 import { plural } from '../format';
-import { ErrorMessage } from '../components/controls';
 import { Icon } from '../components/icons';
-import { startJob, waitForJob } from '../components/jobs';
 import type { ChangeRow, WriteRow, WritesReport } from '../reql/rows';
 import { r, system } from '../reql/terms';
-import { useQuery } from '../state/query';
+import type { Action } from '../state/actions';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { isAdmin } from '../state/server';
 import { fetchNow, session } from '../state/session';
 import { urlOf } from '../state/writes';
@@ -44,26 +45,28 @@ function dropsOf(writes: WriteRow[]): ChangeRow[] {
 const targetOf = (drop: ChangeRow): string => `before-drop:${drop.name}@${drop.log_index}`;
 const namesOf = (drops: ChangeRow[]): string => drops.map(one => one.name).join(', ');
 
-export function UndoOffer({ run, onRestored }: { run: WritingRun; onRestored: () => void }) {
-  const [error, setError] = useState<Error>();
-  const [isBusy, setBusy] = useState(false);
+export function UndoOffer({ run }: { run: WritingRun }) {
   const [restored, setRestored] = useState<ChangeRow[]>([]);
   const hasRows = run.rows + run.uncounted > 0;
   const hasUnknownDrops = run.drops > 0 && (run.label === null || !isAdmin.value); // only admin's history has drops
-  const drops = useQuery(async () => (run.drops && !hasUnknownDrops ? dropsOf((await historyOf(run)).writes) : []), []);
+  const drops = useQuery(
+    async () => (run.drops && !hasUnknownDrops ? dropsOf((await historyOf(run)).writes) : []),
+    [],
+    ON_REQUEST,
+  );
   const isGone = (drop: ChangeRow): boolean => !restored.some(one => targetOf(one) === targetOf(drop));
   const gone = drops.value?.filter(isGone) ?? [];
   const mayUndo = hasRows && (!run.drops || (!hasUnknownDrops && drops.value !== undefined && !gone.length));
-  const perform = (work: Promise<void>): void => {
-    setError(undefined);
-    setBusy(true);
-    work.catch(setError).finally(() => setBusy(false));
-  };
-  const restore = async (drop: ChangeRow): Promise<void> => {
-    await waitForJob('restores', await startJob('restores', { to: targetOf(drop), [drop.what]: drop.name }));
-    setRestored(old => [...old, drop]);
-    onRestored();
-  };
+  const restore =
+    (drop: ChangeRow): Action =>
+    async writer => {
+      await writer.finish({
+        table: 'restores',
+        title: `Undrop ${drop.name}`,
+        row: { to: targetOf(drop), [drop.what]: drop.name },
+      });
+      setRestored(old => [...old, drop]);
+    };
   const preview = async (): Promise<void> => {
     const { writes, since } = await historyOf(run);
     if (run.drops && dropsOf(writes).some(isGone)) return drops.reload(); // a stopped query has dropped it since
@@ -88,22 +91,22 @@ export function UndoOffer({ run, onRestored }: { run: WritingRun; onRestored: ()
         <div class="note written" role="note" aria-label="Written rows">
           <span class="grow">{sentences.join(' ')}</span>
           {gone.map(drop => (
-            <button class="button" key={targetOf(drop)} disabled={isBusy} onClick={() => perform(restore(drop))}>
+            <ActionButton key={targetOf(drop)} action={restore(drop)}>
               Restore {drop.name}
-            </button>
+            </ActionButton>
           ))}
           {mayUndo &&
             (run.label === null ? (
               <a href="#/time/writes">Undo in the query history</a>
             ) : (
-              <button class="button" disabled={isBusy} onClick={() => perform(preview())}>
+              <ActionButton action={preview}>
                 <Icon name="undo" size={16} />
                 Undo …
-              </button>
+              </ActionButton>
             ))}
         </div>
       )}
-      <ErrorMessage error={error ?? drops.error} />
+      <ErrorMessage error={drops.error} />
     </>
   );
 }

@@ -1,13 +1,18 @@
 // The contents of the overview's cards.
+import { describeHealth } from '../cluster/member';
+import { restoreSeconds } from '../components/outcomes';
 import { ago, count, plural, msOf, perSecond, seconds, formatTime } from '../format';
 import { Chart } from '../components/chart';
 import { Pill } from '../components/controls';
-import type { ClusterEngine, EventRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
+import type { ClusterEngine, EventRow, MemberRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
+import { span } from '../state/activity';
 import { href } from '../state/route';
 
 /** A short summary of a `backup_log` event. */
 function outcome(event: EventRow): string {
   if (event.error) return event.error;
+  const restoreS = restoreSeconds(event);
+  if (restoreS !== undefined) return `The recovery took ${seconds(restoreS)}`;
   const what = [...(event.databases ?? []), ...(event.tables ?? [])].join(', ');
   const parts = [
     what,
@@ -46,7 +51,17 @@ export function Rates({
   );
 }
 
-export function Load({ members, latest }: { members: ServerStatusRow[]; latest: ClusterEngine | undefined }) {
+/** servers: those that respond. members: all, but only for admin. */
+export function Load({
+  servers,
+  members,
+  latest,
+}: {
+  servers: ServerStatusRow[];
+  members: MemberRow[];
+  latest: ClusterEngine | undefined;
+}) {
+  const unwell = members.filter(one => one.health !== 'ok');
   return (
     <>
       <dl class="facts">
@@ -60,17 +75,26 @@ export function Load({ members, latest }: { members: ServerStatusRow[]; latest: 
         </dd>
         <dt>Servers</dt>
         <dd class="right">
-          <span class="metric">{count(members.length)}</span>
+          <span class="metric">{count(servers.length)}</span>
+          {members.length > servers.length && ` of ${members.length}`}
         </dd>
       </dl>
       <ul class="list" style={{ marginTop: '16px' }}>
-        {members.map(member => (
+        {unwell.map(member => (
           <li key={member.id}>
-            <i class="dot good" />
-            <span class="grow truncate">{member.name}</span>
-            <span class="muted nowrap">since {formatTime(msOf(member.process.time_started))}</span>
+            <i class="dot bad" />
+            <span class="grow bad">{describeHealth(member)}</span>
           </li>
         ))}
+        {servers
+          .filter(one => !unwell.some(member => member.name === one.name))
+          .map(member => (
+            <li key={member.id}>
+              <i class="dot good" />
+              <span class="grow truncate">{member.name}</span>
+              <span class="muted nowrap">since {formatTime(msOf(member.process.time_started))}</span>
+            </li>
+          ))}
       </ul>
     </>
   );
@@ -104,16 +128,30 @@ export function BusiestTables({ tables }: { tables: TableStatsRow[] }) {
   );
 }
 
-export function Events({ events }: { events: EventRow[] }) {
+const MAX_EVENTS = 8;
+
+/** Adds the drops, of which the server's event log has only the large ones. */
+function withDrops(logged: EventRow[]): EventRow[] {
+  const drops = (span.value?.activity?.drops ?? []).map(({ uuid, log_index: logIndex, table, time }) => ({
+    id: `${uuid} ${logIndex}`,
+    event: 'table dropped',
+    message: table,
+    time: { epoch_time: Date.parse(time) / 1000 },
+  }));
+  return [...logged, ...drops].sort((a, b) => msOf(b.time) - msOf(a.time)).slice(0, MAX_EVENTS);
+}
+
+export function Events({ events: logged }: { events: EventRow[] }) {
+  const events = withDrops(logged);
   if (!events.length)
     return <p class="muted">Nothing yet. Backups, drills, restores and destructive queries are listed here.</p>;
   return (
     <ul class="list">
       {events.map(event => (
         <li key={event.id}>
-          <Pill tone={/failed|cancelled|destructive/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
+          <Pill tone={/failed|cancelled|destructive|dropped/.test(event.event) ? 'bad' : 'good'}>{event.event}</Pill>
           <span class="grow truncate" title={event.message}>
-            {outcome(event)}
+            {outcome(event).replaceAll('`', '')}
           </span>
           <span class="muted nowrap">{ago(msOf(event.time))}</span>
         </li>

@@ -21,6 +21,8 @@ function describeBackups(vaults: Vault[], wholeMs: number | undefined): string {
   const parts = [...partialBackups(vaults)]
     .filter(([, sinceMs]) => sinceMs < (wholeMs ?? Infinity))
     .map(([name, sinceMs]) => `the ${name.includes('.') ? 'table' : 'database'} ${name}, since ${formatTime(sinceMs)}`);
+  if (vaults.length && vaults.every(vault => vault.last_drill?.state === 'failed'))
+    return 'Unknown until a drill passes.';
   if (wholeMs !== undefined) return `${[`All databases, since ${formatTime(wholeMs)}`, ...parts].join('; ')}.`;
   if (vaults.some(vault => isUnavailable(vault) || vault.inventory === null))
     return parts.length

@@ -1,23 +1,18 @@
 // Current issues, critical ones first, each with a button that fixes it or a link to the relevant page.
-import { useState } from 'preact/hooks';
-import { Dialog, Message, notify, notifyError } from '../components/controls';
+import { describeHealth } from '../cluster/member';
+import { ActionButton } from '../components/action';
 import { Icon } from '../components/icons';
 import { Isolated } from '../components/isolated';
-import { type JobTable, Progress, startJob } from '../components/jobs';
-import type { IssueRow } from '../reql/rows';
+import { Message } from '../components/message';
+import type { IssueRow, MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { canOpen } from '../state/permissions';
 import { href } from '../state/route';
-import { isUnavailable, issues, refresh, serverStatus } from '../state/server';
-import { write } from '../state/session';
+import { isUnavailable, issues, serverStatus } from '../state/server';
+import { notify } from '../state/toasts';
 
-interface Job {
-  table: JobTable;
-  title: string;
-  row: Record<string, unknown>;
-}
-type Remedy =
-  { text: string; link: string } | { text: string; job: Job } | { text: string; change: () => Promise<unknown> };
+type Remedy = { text: string; link: string } | { text: string; action: Action };
 
 const NEEDS_BACKUP = new Set([
   'backup_vault_broken',
@@ -43,19 +38,26 @@ function remedyOf({ type, info }: IssueRow): Remedy | undefined {
   if (NEEDS_BACKUP.has(type) && !(vault && isUnavailable(vault)))
     return {
       text: 'Back up now',
-      job: { table: 'backups', title: 'Backup', row: vault ? { vaults: [vault.name] } : {} },
+      action: writer => writer.start({ table: 'backups', title: 'Backup', row: vault ? { vaults: [vault.name] } : {} }),
     };
   if (type === 'backup_verify_failed')
     return {
       text: 'Verify again',
-      job: { table: 'backup_tasks', title: 'Verification', row: { task: 'verify', ...vaults } },
+      action: writer =>
+        writer.start({ table: 'backup_tasks', title: 'Verification', row: { task: 'verify', ...vaults } }),
     };
   if (type === 'backup_drill_failed')
-    return { text: 'Run a drill', job: { table: 'backup_tasks', title: 'Drill', row: { task: 'drill', ...vaults } } };
+    return {
+      text: 'Run a drill',
+      action: writer => writer.start({ table: 'backup_tasks', title: 'Drill', row: { task: 'drill', ...vaults } }),
+    };
   if (type === 'backup_gap' && vault?.pause)
     return {
       text: `Resume ${vault.name}`,
-      change: () => write(system('vaults').get(vault.id).update({ pause: false })),
+      action: async writer => {
+        await writer.write(system('vaults').get(vault.id).update({ pause: false }));
+        notify(`${vault.name} was resumed.`);
+      },
     };
   if (type === 'expiry_paused') {
     // The dialog there shows how many rows resuming would delete.
@@ -67,20 +69,8 @@ function remedyOf({ type, info }: IssueRow): Remedy | undefined {
   return text && page && canOpen(page) ? { text, link: href([page]) } : undefined;
 }
 
-function IssueCard({ issue, similar, onJob }: { issue: IssueRow; similar: IssueRow[]; onJob: (job: Job) => void }) {
+function IssueCard({ issue, similar }: { issue: IssueRow; similar: IssueRow[] }) {
   const remedy = remedyOf(issue);
-  const [isBusy, setBusy] = useState(false);
-  const change = async (work: () => Promise<unknown>): Promise<void> => {
-    setBusy(true);
-    try {
-      await work();
-      notify('Done. The issue should clear within seconds.');
-      refresh();
-    } catch (error) {
-      notifyError(error);
-    }
-    setBusy(false);
-  };
   return (
     <div class="error wide" role="alert">
       <Icon name="warning" />
@@ -102,42 +92,36 @@ function IssueCard({ issue, similar, onJob }: { issue: IssueRow; similar: IssueR
           {remedy.text}
         </a>
       ) : (
-        <button
-          class="button main"
-          disabled={isBusy}
-          onClick={() => ('job' in remedy ? onJob(remedy.job) : void change(remedy.change))}
-        >
+        <ActionButton class="button main" action={remedy.action}>
           {remedy.text}
-        </button>
+        </ActionButton>
       )}
     </div>
   );
 }
 
-export function Issues() {
-  const [job, setJob] = useState<Job & { id: string }>();
+/** The server lists an issue for each table while a member is down. This names the member instead. */
+function ofMembers([first, ...similar]: IssueRow[], members: MemberRow[]): IssueRow[] {
+  const down = members.filter(one => one.health === 'unreachable');
+  if (first!.type !== 'table_availability' || !down.length) return [first!, ...similar];
+  const outcome = first!.critical ? 'Tables can only be read, and may be outdated.' : 'All tables are still available.';
+  return [{ ...first!, description: `${down.map(describeHealth).join('. ')}. ${outcome}` }];
+}
+
+export function Issues({ members }: { members: MemberRow[] }) {
   const worstFirst = [...issues.value].sort((a, b) => Number(b.critical) - Number(a.critical));
   const kinds = new Map<string, IssueRow[]>();
   for (const issue of worstFirst) kinds.set(issue.type, [...(kinds.get(issue.type) ?? []), issue]);
-  if (!kinds.size && !job) return null; // a job's dialog stays open after its issue is resolved
+  if (!kinds.size) return null;
   return (
     <div class="stack tight">
-      {[...kinds.values()].map(([first, ...similar]) => (
-        <Isolated key={first!.type} name={`The issue ${first!.type}`}>
-          <IssueCard
-            issue={first!}
-            similar={similar}
-            onJob={requested => {
-              startJob(requested.table, requested.row).then(id => setJob({ ...requested, id }), notifyError);
-            }}
-          />
-        </Isolated>
-      ))}
-      {job && (
-        <Dialog title={job.title} onClose={() => setJob(undefined)}>
-          <Progress table={job.table} id={job.id} />
-        </Dialog>
-      )}
+      {[...kinds.values()]
+        .map(ofKind => ofMembers(ofKind, members))
+        .map(([first, ...similar]) => (
+          <Isolated key={first!.type} name={`The issue ${first!.type}`}>
+            <IssueCard issue={first!} similar={similar} />
+          </Isolated>
+        ))}
     </div>
   );
 }

@@ -1,9 +1,8 @@
 // The headline of the overview: recovery window, RPO and last drill.
-import { seconds, formatTime } from '../format';
-import { ErrorMessage } from '../components/controls';
+import { ErrorMessage } from '../components/message';
+import { ago, formatTime, msOf, seconds } from '../format';
 import { Icon } from '../components/icons';
 import { href } from '../state/route';
-import { span } from '../state/activity';
 import {
   NOT_CURRENT,
   type Vault,
@@ -11,7 +10,6 @@ import {
   isUnavailable,
   issues,
   recoveryWindow,
-  reportsOf,
   serverStatus,
   statusError,
 } from '../state/server';
@@ -35,7 +33,7 @@ function describeRpo(vaults: Vault[]): string | undefined {
 function Exposure({ vaults }: { vaults: Vault[] }) {
   if (!vaults.length) return <>No vault is receiving changes.</>;
   const temporary = vaults.find(vault => vault.storage_warning);
-  if (temporary) return <strong class="bad">{temporary.storage_warning}</strong>;
+  if (temporary) return <strong class="bad">{temporary.storage_warning!.replaceAll('`', '')}</strong>;
   if (vaults.some(vault => !vault.storage)) return <>It is unknown whether the backups would survive this disk.</>;
   return (
     <>
@@ -70,22 +68,20 @@ function Headline() {
     return (
       <>
         <p class="headline bad">The state of the backups is unknown.</p>
-        <ErrorMessage error={statusError.value} />
+        <ErrorMessage error={new Error(statusError.value.message)} />
       </>
     );
   if (!status) return <p class="headline muted">Loading the server's status …</p>;
   if (!status.vaults.length) {
-    const since = span.value?.activity?.since; // from the local log
+    const since = status.restorable.find(row => row.id === 'everything')?.since; // from the local log
     return (
       <div class="row wrap apart">
         <p class="headline">
-          {since
-            ? `You can restore any point in time since ${formatTime(Date.parse(since))}. `
-            : 'There is no vault yet. '}
+          {since ? `You can restore any point in time since ${formatTime(msOf(since))}. ` : 'There is no vault yet. '}
           <span class="muted">
             {since
               ? 'That holds only while this disk works. A vault stores the history elsewhere.'
-              : 'With one, you can restore any point in time.'}
+              : 'With one, the history survives the loss of this disk.'}
           </span>
         </p>
         <a class="button main" href={href(['backups'])}>
@@ -124,15 +120,25 @@ function Headline() {
     );
   const { since, archiving } = recoveryWindow.value;
   const rpo = describeRpo(archiving);
-  const drill = reportsOf(status.drill)[0];
+  const doubts = status.vaults
+    .flatMap(one =>
+      one.restore_problem ? `A restore from the vault ${one.name} may fail: ${one.restore_problem}.` : [],
+    )
+    .join(' ');
+  if (doubts && status.vaults.every(one => one.restore_problem || isUnavailable(one)))
+    return <p class="headline bad">{doubts}</p>;
+  const drills = status.vaults.flatMap(one => (one.last_drill?.state === 'successful' ? one.last_drill : []));
+  const drill = drills.sort((a, b) => msOf(b.time) - msOf(a.time))[0];
   return (
     <p class="headline">
-      {issues.value.length || !rpo ? '' : 'All good. '}You can restore any point in time since{' '}
+      {issues.value.length || doubts || !rpo ? '' : 'All good. '}You can restore any point in time since{' '}
       {formatTime(Math.min(since, wholeSince(status.restorable)))}.{' '}
       <span class="muted">
         {rpo ?? <Exposure vaults={archiving} />}{' '}
-        {drill ? (
-          `Recovery was tested and took ${seconds(drill.restore_seconds ?? 0)}.`
+        {doubts ? (
+          <strong class="bad">{doubts}</strong>
+        ) : drill ? (
+          `Recovery was tested ${ago(msOf(drill.time))} and took ${seconds(drill.restore_seconds ?? 0)}.`
         ) : (
           <>
             Recovery is <a href={href(['backups'])}>not tested yet</a>.

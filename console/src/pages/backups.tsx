@@ -1,17 +1,18 @@
 // Vaults, base backups, schedules and drills.
 import { useState } from 'preact/hooks';
-import { Dialog, Empty, ErrorMessage, notifyError } from '../components/controls';
+import { ActionButton } from '../components/action';
+import { Dialog, Empty } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Card, Isolated } from '../components/isolated';
-import { type JobTable, Progress, startJob } from '../components/jobs';
+import { ErrorMessage } from '../components/message';
 import type { BackupJob, TaskJob } from '../reql/rows';
-import { type Term, r, system } from '../reql/terms';
+import { r, system } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
-import { refreshActivity } from '../state/activity';
-import { type Vault, refresh, canReadSystem, serverStatus, statusError } from '../state/server';
-import { fetchNow, isLeaderless, write } from '../state/session';
+import { type Vault, canReadSystem, serverStatus, statusError } from '../state/server';
+import { fetchNow, isLeaderless } from '../state/session';
 import { Calendar, Drills, StoredBackups, VaultCard } from '../backups/cards';
-import { AddSchedule, AddVault } from '../backups/forms';
+import { AddSchedule, AddVault, JOB_LABELS } from '../backups/forms';
 import { Jobs, type Schedule, Schedules } from '../backups/lists';
 
 interface PageData {
@@ -20,8 +21,17 @@ interface PageData {
   schedules: Schedule[];
 }
 
+const backup =
+  (title: string, row = {}): Action =>
+  writer =>
+    writer.start({ table: 'backups', title, row });
+const task =
+  (name: string): Action =>
+  writer =>
+    writer.start({ table: 'backup_tasks', title: JOB_LABELS[name]!, row: { task: name } });
+
 export default function Backups() {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal =>
       fetchNow<PageData>(
         r.expr({
@@ -41,7 +51,6 @@ export default function Backups() {
   );
   const [dialog, setDialog] = useState<'vault' | 'schedule'>();
   const [target, setTarget] = useState<Vault>();
-  const [job, setJob] = useState<{ table: JobTable; id: string; title: string }>();
   if (canReadSystem.value === false)
     return (
       <div class="page">
@@ -55,22 +64,6 @@ export default function Backups() {
     );
   const status = statusError.value ? null : serverStatus.value;
   const vaults = status?.vaults ?? [];
-  const start = async (table: JobTable, title: string, row: Record<string, unknown>): Promise<void> => {
-    try {
-      setJob({ table, title, id: await startJob(table, row) });
-    } catch (failure) {
-      notifyError(failure);
-    }
-  };
-  const change = async (term: Term): Promise<void> => {
-    try {
-      await write(term);
-      refresh();
-      reload();
-    } catch (failure) {
-      notifyError(failure);
-    }
-  };
   const drills =
     value?.tasks.filter(one => one.task === 'drill' && one.state !== 'running' && one.state !== 'queued') ?? [];
   return (
@@ -83,12 +76,10 @@ export default function Backups() {
               <Icon name="plus" size={16} />
               Add a vault
             </button>
-            <button class="button" onClick={() => void start('backups', 'Full backup', { full: true })}>
-              Full backup
-            </button>
-            <button class="button main" onClick={() => void start('backups', 'Backup', {})}>
+            <ActionButton action={backup('Full backup', { full: true })}>Full backup</ActionButton>
+            <ActionButton class="button main" action={backup('Backup')}>
               Back up now
-            </button>
+            </ActionButton>
           </div>
         )}
       </header>
@@ -114,15 +105,7 @@ export default function Backups() {
       <div class="cards">
         {vaults.map(vault => (
           <Isolated key={vault.id} name={`The vault ${vault.name}`}>
-            <VaultCard
-              vault={vault}
-              tasks={value?.tasks ?? []}
-              onRemove={() => setTarget(vault)}
-              onPause={() => void change(system('vaults').get(vault.id).update({ pause: !vault.pause }))}
-              onDrill={() =>
-                void start('backup_tasks', `Verification of ${vault.name}`, { task: 'verify', vaults: [vault.name] })
-              }
-            />
+            <VaultCard vault={vault} onRemove={() => setTarget(vault)} />
           </Isolated>
         ))}
       </div>
@@ -131,23 +114,8 @@ export default function Backups() {
           <Card title="Base backups" class="c4">
             <Calendar backups={value.backups} />
           </Card>
-          <Card
-            title="Drills"
-            class="c4"
-            action={
-              <button class="button" onClick={() => void start('backup_tasks', 'Drill', { task: 'drill' })}>
-                Run a drill now
-              </button>
-            }
-          >
-            {drills.length ? (
-              <Drills drills={drills} />
-            ) : (
-              <p class="muted">
-                A drill restores the latest state into scratch space and compares it with the server. It shows that
-                recovery works, and how long it takes.
-              </p>
-            )}
+          <Card title="Drills" class="c4" action={<ActionButton action={task('drill')}>Run a drill now</ActionButton>}>
+            <Drills vaults={vaults} drills={drills} />
           </Card>
           <Card
             title="Schedules"
@@ -159,19 +127,14 @@ export default function Backups() {
               </button>
             }
           >
-            <Schedules schedules={value.schedules} onChange={term => void change(term)} />
+            <Schedules schedules={value.schedules} />
           </Card>
           <Card
             title="Stored backups"
             class="c12 scroll"
             action={
               vaults.some(vault => vault.inventory?.images?.at(-1)?.depends_on) && (
-                <button
-                  class="button"
-                  onClick={() => void start('backup_tasks', 'Consolidation', { task: 'consolidate' })}
-                >
-                  Consolidate
-                </button>
+                <ActionButton action={task('consolidate')}>Consolidate</ActionButton>
               )
             }
           >
@@ -182,39 +145,17 @@ export default function Backups() {
           </Card>
         </div>
       )}
-      {dialog === 'vault' && (
-        <AddVault
-          isFirst={!vaults.length}
-          onClose={() => setDialog(undefined)}
-          onJob={(table, id) => setJob({ table, id, title: 'First backup' })}
-        />
-      )}
-      {dialog === 'schedule' && <AddSchedule onClose={() => setDialog(undefined)} onDone={reload} />}
+      {dialog === 'vault' && <AddVault isFirst={!vaults.length} onClose={() => setDialog(undefined)} />}
+      {dialog === 'schedule' && <AddSchedule onClose={() => setDialog(undefined)} />}
       {target && (
         <Dialog
           title={`Remove the vault ${target.name}?`}
           isDestructive
           action="Remove"
           onClose={() => setTarget(undefined)}
-          onAction={async () => {
-            await write(system('vaults').get(target.id).delete());
-            refresh();
-            refreshActivity();
-          }}
+          onAction={writer => writer.write(system('vaults').get(target.id).delete())}
         >
           <p>It will receive no more changes. Its contents stay at {target.url}</p>
-        </Dialog>
-      )}
-      {job && (
-        <Dialog
-          title={job.title}
-          onClose={() => {
-            setJob(undefined);
-            refresh();
-            reload();
-          }}
-        >
-          <Progress table={job.table} id={job.id} />
         </Dialog>
       )}
     </div>

@@ -3,8 +3,9 @@ import { NewBranch } from '../branches/create';
 import { ConnectSnippet } from '../branches/connect';
 import { BranchDiff } from '../branches/diff';
 import { describeOrigin, own } from '../branches/branch';
+import { ErrorMessage } from '../components/message';
 import { ago, bytes, msOf, seconds } from '../format';
-import { Dialog, Empty, Pill, ErrorMessage, notify } from '../components/controls';
+import { Dialog, Empty, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Isolated } from '../components/isolated';
 import { Menu } from '../components/menu';
@@ -14,7 +15,8 @@ import { useQuery } from '../state/query';
 import { href, path, setParams, query } from '../state/route';
 import { branchUrl } from '../state/branch';
 import { isAdmin } from '../state/server';
-import { fetchNow, write } from '../state/session';
+import { fetchNow } from '../state/session';
+import { notify } from '../state/toasts';
 
 const POLL_S = 5;
 const NEW = 'new';
@@ -100,7 +102,7 @@ function OtherMembers({ shown }: { shown: BranchRow[] }) {
 
 export default function Branches() {
   const isAllowed = isAdmin.value;
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     async signal =>
       isAllowed ? fetchNow<BranchRow[]>(own('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
     [isAllowed],
@@ -148,18 +150,17 @@ export default function Branches() {
         ))}
       </div>
       {value && <OtherMembers key={value.length} shown={value} />}
-      {query.value.has(NEW) && <NewBranch onClose={() => setParams({ [NEW]: null })} onDone={reload} />}
+      {query.value.has(NEW) && <NewBranch onClose={() => setParams({ [NEW]: null })} />}
       {step && (
         <Dialog
           title={step.kind === 'drop' ? `Delete ${step.branch.name}?` : `Reset ${step.branch.name}?`}
           isDestructive
           action={step.kind === 'drop' ? 'Delete' : 'Reset'}
           onClose={() => setStep(undefined)}
-          onAction={async () => {
+          onAction={async writer => {
             const branch = own('branches').get(step.branch.name);
-            await write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }));
+            await writer.write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }));
             notify(`${step.branch.name} was ${step.kind === 'drop' ? 'deleted' : 'reset'}.`);
-            reload();
           }}
         >
           <p>

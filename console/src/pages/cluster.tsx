@@ -1,19 +1,19 @@
 import { useState } from 'preact/hooks';
 import { Alerts } from '../cluster/alerts';
 import { Invite } from '../cluster/invite';
-import { Card, type Step, faultTolerance } from '../cluster/member';
+import { Card, type Step, describeQuorum } from '../cluster/member';
 import { Sources } from '../cluster/sources';
 import { Succession } from '../cluster/succession';
+import { ErrorMessage } from '../components/message';
 import { bytes, count } from '../format';
-import { Dialog, Empty, ErrorMessage } from '../components/controls';
+import { Dialog, Empty } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Isolated } from '../components/isolated';
 import { send } from '../reql/connection';
 import type { MemberRow } from '../reql/rows';
-import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { NOT_CURRENT, isAdmin, isNotCurrent } from '../state/server';
-import { fetchNow } from '../state/session';
+import { NOT_CURRENT, isAdmin, isNotCurrent, loadMembers } from '../state/server';
+import { session } from '../state/session';
 
 /** This server's log and storage metrics, from /metrics. */
 function Metrics() {
@@ -42,11 +42,8 @@ function Metrics() {
 }
 
 export default function Cluster() {
-  const { value, error, reload } = useQuery(
-    signal => fetchNow<MemberRow[]>(system('members').coerceTo('array').orderBy('id'), {}, signal),
-    [],
-    4,
-  );
+  const { value, error } = useQuery(loadMembers, [], 4);
+  const [removal, setRemoval] = useState<{ others: MemberRow[]; isConfirmed: boolean }>(); // of this console's member
   const [step, setStep] = useState<Step>();
   const [isInviting, setInviting] = useState(false);
   const [isOpen, setOpen] = useState(false);
@@ -57,7 +54,25 @@ export default function Cluster() {
         <Empty title="Only admin can view the cluster" />
       </div>
     );
-  const tolerance = value && faultTolerance(value);
+  if (removal)
+    return (
+      <div class="page">
+        <h1>Cluster</h1>
+        <Empty
+          title={`${session.value!.server} ${removal.isConfirmed ? 'was removed from the cluster' : 'stopped responding during its removal'}`}
+        >
+          <p>
+            A removed member stops, and this one served the console. To see the result, open that of another member:{' '}
+            {removal.others.map(one => `${one.name} (host ${one.address.replace(/:\d+$/, '')})`).join(', ')}.
+          </p>
+        </Empty>
+      </div>
+    );
+  const tolerance = error
+    ? { text: 'The state of the cluster is unknown', more: '', isBad: true }
+    : value?.length
+      ? describeQuorum(value)
+      : undefined;
   const state =
     isNotCurrent.value && !tolerance?.isBad
       ? { text: NOT_CURRENT, more: '“Failover to a standby”, below, has the next step.', isBad: true }
@@ -83,7 +98,16 @@ export default function Cluster() {
       <div class="cards">
         {value?.map(member => (
           <Isolated key={member.id} name={`The server ${member.name}`}>
-            <Card member={member} isAlone={value.length === 1} onStep={setStep} />
+            <Card
+              member={member}
+              isAlone={value.length === 1}
+              onStep={setStep}
+              onRemoved={
+                member.name === session.value!.server
+                  ? isConfirmed => setRemoval({ others: value.filter(one => one !== member), isConfirmed })
+                  : undefined
+              }
+            />
           </Isolated>
         ))}
       </div>
@@ -108,10 +132,7 @@ export default function Cluster() {
           action={step.action}
           isDestructive={step.isDestructive}
           onClose={() => setStep(undefined)}
-          onAction={async () => {
-            await step.change();
-            reload();
-          }}
+          onAction={step.change}
         >
           <p>{step.text}</p>
         </Dialog>

@@ -6,19 +6,17 @@ import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { viewedTime, path } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import { mayConfigure, mayCreateDatabases } from '../state/permissions';
+import { mayCreateDatabases } from '../state/permissions';
 import { isAdmin } from '../state/server';
 import { isLeaderless } from '../state/session';
 import { TablePage } from './table';
 
 export default function Data() {
   const catalog = useQuery(
-    async signal => {
-      const found = await loadCatalog(viewedTime.value === null, signal);
-      return Promise.all(found.map(async db => ({ ...db, canConfigure: await mayConfigure(db.name, signal) })));
-    },
-    [viewedTime.value, isAdmin.value, isLeaderless.value],
-    viewedTime.value === null ? 20 : 0,
+    signal => loadCatalog(viewedTime.value === null, signal),
+    [viewedTime.value, isLeaderless.value],
+    // For other users, it takes a query for each table.
+    viewedTime.value === null && isAdmin.value ? 20 : 0,
   );
   const known = catalog.value?.[0]?.name;
   const { value: canCreate = isAdmin.value } = useQuery(
@@ -43,7 +41,6 @@ export default function Data() {
             table={table}
             known={found}
             isMissing={catalog.value !== undefined && !found}
-            onChanged={catalog.reload}
           />
         ) : (
           catalog.value &&
@@ -68,7 +65,7 @@ export default function Data() {
           ))
         )}
       </div>
-      <DataDialog databases={catalog.value ?? []} reload={catalog.reload} />
+      <DataDialog databases={catalog.value ?? []} />
     </div>
   );
 }

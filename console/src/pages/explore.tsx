@@ -1,9 +1,11 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
 import { type Editor, type CompletionSource, makeEditor } from '../explore/editor';
 import { Hints } from '../explore/hints';
 import { History } from '../explore/history';
 import { IndexAdvice } from '../explore/index_advice';
+import { useAction } from '../state/actions';
 import { openBranch } from '../state/branch';
 import { language } from '../explore/language';
 import { Results, type View } from '../explore/results';
@@ -12,7 +14,6 @@ import type { Tab } from '../explore/storage';
 import { TabRow, useTabs } from '../explore/tabs';
 import { UndoOffer } from '../explore/undo_offer';
 import { ConfirmWrites } from '../explore/writes';
-import { ErrorMessage, notifyError } from '../components/controls';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
 import { iso } from '../components/strip';
@@ -24,6 +25,7 @@ import { viewAt, viewedTime, viewedMs } from '../state/route';
 import { type DatabaseName, type TableName, loadCatalog, primaryKeyOf } from '../state/catalog';
 import { closeDocument, openDocument, opened } from '../state/open_document';
 import { fetchNow } from '../state/session';
+import { notifyError } from '../state/toasts';
 
 const SAMPLE = 20; // documents sampled for field completion
 
@@ -87,13 +89,14 @@ export default function Explore() {
     !known.isLoading &&
     chosen.database !== 'rethinkdb' &&
     !databases.some(one => one.name === database);
+  const starting = useAction(); // the button turns into Stop, which the second click of a double click must not press
   const selector = useRef<HTMLSelectElement>(null);
   const run = (): void => {
     if (database === null) return selector.current?.focus();
     if (!editor.current) return;
     const tab = tabs.change({ database, at: viewedTime.value });
     setRanIn(tab.id);
-    void runner.run(editor.current, { ...tab, database }, view === 'profile').then(() => isGone && known.reload());
+    void runner.run(editor.current, { ...tab, database }, view === 'profile');
   };
 
   // The editor outlives a render, so its callbacks read the latest values from this ref.
@@ -152,13 +155,13 @@ export default function Explore() {
       <TabRow {...tabs} />
       <div class="editor" ref={container} />
       <div class="row wrap">
-        {isBusy ? (
+        {isBusy && !starting.isBusy ? (
           <button class="button" onClick={runner.stop}>
             <Icon name="stop" size={16} />
             Stop<kbd class="wide-only">Esc</kbd>
           </button>
         ) : (
-          <button class="button main" onClick={run}>
+          <button class="button main" aria-disabled={starting.isBusy} onClick={() => void starting.run(run)}>
             <Icon name="play" size={16} />
             {hasSelection ? 'Run selection' : 'Run'}
             <span class="wide-only" style={{ opacity: 0.8, fontWeight: 400 }}>
@@ -241,13 +244,13 @@ export default function Explore() {
       )}
       <ErrorMessage error={error} />
       {runner.question && <ConfirmWrites {...runner.question} />}
-      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} onRestored={known.reload} />}
+      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} />}
       {runner.output && (
         <pre class="card output" role="log" aria-label="Output" tabIndex={0}>
           {runner.output}
         </pre>
       )}
-      {result?.slowQuery && !runner.isStale && <IndexAdvice query={result.slowQuery} onCreated={known.reload} />}
+      {result?.slowQuery && !runner.isStale && <IndexAdvice query={result.slowQuery} />}
       {!result && !error && !isBusy && !runner.output && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}

@@ -1,6 +1,7 @@
 import { useState } from 'preact/hooks';
-import { Field, ErrorMessage } from '../components/controls';
+import { Field } from '../components/controls';
 import { Icon } from '../components/icons';
+import { ErrorMessage } from '../components/message';
 import { go, page } from '../state/route';
 import { logIn, session } from '../state/session';
 

@@ -1,12 +1,13 @@
 import { useMemo, useState } from 'preact/hooks';
+import { ErrorMessage, Message } from '../components/message';
 import { plural, msOf, formatTime } from '../format';
-import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { Empty, Pill } from '../components/controls';
 import { iso } from '../components/strip';
 import type { LogRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
-import { useQuery } from '../state/query';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { useFeed } from '../state/feed';
-import { viewAt } from '../state/route';
+import { query, setParams, viewAt } from '../state/route';
 import { hasHistory } from '../state/activity';
 import { fetchNow, isPermissionError } from '../state/session';
 
@@ -16,18 +17,18 @@ const LEVELS = ['error', 'warn', 'notice', 'info', 'debug'];
 export default function Logs() {
   const [incoming, setIncoming] = useState<LogRow[]>([]);
   const [isLive, setLive] = useState(true);
-  const [text, setText] = useState('');
-  const [level, setLevel] = useState('info');
-  const [server, setServer] = useState('');
-  const { value, error } = useQuery(
+  const { text = '', level = 'info', server = '' } = Object.fromEntries(query.value);
+  const { value, error, reload } = useQuery(
     signal => fetchNow<LogRow[]>(system('logs').orderBy(r.desc('id')).limit(MAX_ENTRIES), {}, signal),
     [],
+    ON_REQUEST,
   );
   const interrupted = useFeed<{ new_val: LogRow | null }>(
     () => system('logs').changes(),
     'logs',
     isLive,
     changes => {
+      if (!changes.length) reload(); // the lines that were logged while the feed was closed
       const lines = changes.flatMap(change => change.new_val ?? []);
       setIncoming(old => [...lines.reverse(), ...old].slice(0, MAX_ENTRIES));
     },
@@ -65,17 +66,25 @@ export default function Logs() {
           aria-label="Text"
           placeholder="Text"
           value={text}
-          onInput={event => setText(event.currentTarget.value)}
+          onInput={event => setParams({ text: event.currentTarget.value || null })}
         />
-        <select aria-label="Level" value={level} onChange={event => setLevel(event.currentTarget.value)}>
+        <select
+          aria-label="Level"
+          value={level}
+          onChange={event => setParams({ level: event.currentTarget.value || null })}
+        >
           <option value="error">Errors</option>
           <option value="warn">Warnings and above</option>
           <option value="notice">Notices and above</option>
           <option value="info">Info and above</option>
           <option value="debug">All levels</option>
         </select>
-        {servers.length > 1 && (
-          <select aria-label="Server" value={server} onChange={event => setServer(event.currentTarget.value)}>
+        {(servers.length > 1 || server) && (
+          <select
+            aria-label="Server"
+            value={server}
+            onChange={event => setParams({ server: event.currentTarget.value || null })}
+          >
             <option value="">All servers</option>
             {servers.map(name => (
               <option key={name}>{name}</option>
@@ -121,7 +130,9 @@ export default function Logs() {
                         <span class="muted">{line.level}</span>
                       )}
                     </td>
-                    <td>{line.message}</td>
+                    <td>
+                      <Message text={line.message} />
+                    </td>
                   </tr>
                 );
               })}

@@ -1,30 +1,24 @@
 import { useEffect } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { BusiestTables, Events, Load, Rates } from '../overview/cards';
 import { Issues } from '../overview/issues';
 import { Summary } from '../overview/summary';
 import { plural, perSecond } from '../format';
-import { ErrorMessage } from '../components/controls';
 import { Card, Isolated } from '../components/isolated';
 import type { EventRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
-import { useQuery } from '../state/query';
+import { Outdated, useQuery } from '../state/query';
 import { href } from '../state/route';
-import { everyS, canReadSystem, issues, serverStatus, statusError } from '../state/server';
+import { canReadSystem, isAdmin, issues, loadMembers, serverStatus, statusError } from '../state/server';
 import { fetchNow, session } from '../state/session';
 
 export default function Overview() {
-  useEffect(() => {
-    everyS.value = 3;
-    return () => {
-      everyS.value = 8;
-    };
-  }, []);
   const { value, error, reload } = useQuery(
     signal =>
       fetchNow<{
         tables: TableStatsRow[];
         events: EventRow[];
-        members: ServerStatusRow[];
+        servers: ServerStatusRow[];
         history: RateHistoryRow | null;
         now: number;
       }>(
@@ -39,11 +33,12 @@ export default function Overview() {
             )
             .limit(8),
           events: system('backup_log')
-            .filter((row: Term) => row('event').match('^(expire|look|synthesise) successful|planned$').eq(null))
+            .filter((row: Term) => row('event').match('^(expire|look|synthesise) successful|planned|preview').eq(null))
+            .filter((row: Term) => row('message').match('\\(dry run\\)').eq(null))
             .coerceTo('array')
             .orderBy(r.desc('id'))
             .limit(8),
-          members: system('server_status').coerceTo('array'),
+          servers: system('server_status').coerceTo('array'),
           history: system('stats').get(['history']),
           now: r.now().toEpochTime(),
         }),
@@ -53,9 +48,11 @@ export default function Overview() {
     [],
     10,
   );
+  const issueTypes = issues.value.map(one => one.type).join();
+  const members = useQuery(async signal => (isAdmin.value ? loadMembers(signal) : []), [issueTypes], 10).value ?? [];
   useEffect(() => {
     if (value) reload(); // so that the cards do not contradict a new issue
-  }, [issues.value.length]);
+  }, [issueTypes]);
   if (canReadSystem.value === false) {
     return (
       <div class="page">
@@ -86,15 +83,15 @@ export default function Overview() {
       <Isolated name="The summary">
         <Summary />
       </Isolated>
-      <Issues />
-      {!statusError.value && <ErrorMessage error={error} />}
+      <Issues members={members} />
+      {!statusError.value && <ErrorMessage error={error instanceof Outdated ? (error.cause as Error) : error} />}
       {value && !error && (
         <div class="columns">
           <Card title="Reads and writes" class="c8" action={legend}>
             <Rates history={value.history} now={value.now} latest={latest} />
           </Card>
           <Card title="Now" class="c4">
-            <Load members={value.members} latest={latest} />
+            <Load servers={value.servers} members={members} latest={latest} />
           </Card>
           <Card title="Busiest tables" class="c6" action={<a href={href(['data'])}>All tables</a>}>
             <BusiestTables tables={value.tables} />

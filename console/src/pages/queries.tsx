@@ -1,7 +1,8 @@
 // Running queries, and the statistics per query shape.
 import { useState } from 'preact/hooks';
-import { Dialog, ErrorMessage } from '../components/controls';
+import { Dialog } from '../components/controls';
 import { Card } from '../components/isolated';
+import { ErrorMessage } from '../components/message';
 import { Running } from '../queries/running';
 import { type Column, SORT_ORDERS, Shapes } from '../queries/shapes';
 import type { QueryStatsRow } from '../reql/rows';
@@ -9,14 +10,14 @@ import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { query, setParams } from '../state/route';
 import { isAdmin } from '../state/server';
-import { fetchNow, write } from '../state/session';
+import { fetchNow } from '../state/session';
 
 const POLL_S = 5;
 const MAX_SHOWN = 100;
 
 export default function Queries() {
   const order: Column = SORT_ORDERS.find(([name]) => name === query.value.get('order'))?.[0] ?? 'total_sec';
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal => fetchNow<QueryStatsRow[]>(system('query_stats').orderBy(r.desc(order)).limit(MAX_SHOWN), {}, signal),
     [order],
     POLL_S,
@@ -46,7 +47,7 @@ export default function Queries() {
       </Card>
       <Card title="By shape" class="scroll" action={controls}>
         <ErrorMessage error={error} />
-        {value && <Shapes rows={value} order={order} onChanged={reload} />}
+        {value && <Shapes rows={value} order={order} />}
         {value?.length === MAX_SHOWN && <p class="muted">Only the first {MAX_SHOWN} are shown.</p>}
       </Card>
       {isResetting && (
@@ -55,7 +56,7 @@ export default function Queries() {
           action="Reset"
           isDestructive
           onClose={() => setResetting(false)}
-          onAction={() => write(system('query_stats').delete()).then(reload)}
+          onAction={writer => writer.write(system('query_stats').delete())}
         >
           <p>The statistics of all users and servers start again from zero.</p>
         </Dialog>

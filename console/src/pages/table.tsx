@@ -1,11 +1,13 @@
 // The page of one table, with its tabs.
+import { ErrorMessage } from '../components/message';
 import { plural } from '../format';
-import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { Empty, Pill } from '../components/controls';
 import { Gaps } from '../components/gaps';
 import { useQuery } from '../state/query';
 import { href, viewedTime, path } from '../state/route';
 import { type TableInfo, type TableName, infoOf } from '../state/catalog';
 import { usePermissions } from '../state/permissions';
+import { isAdmin } from '../state/server';
 import { Documents } from '../table/documents';
 import { Indexes } from '../table/indexes';
 import { Feed } from '../table/changes';
@@ -18,13 +20,11 @@ export function TablePage({
   table,
   known,
   isMissing,
-  onChanged,
 }: {
   db: string;
   table: string;
   known: TableName | undefined;
   isMissing: boolean;
-  onChanged: () => void;
 }) {
   const tab = path.value[3] ?? 'documents';
   const isNow = viewedTime.value === null;
@@ -37,7 +37,9 @@ export function TablePage({
   const gap = isNow ? undefined : info.value?.not_in_step;
   if (isMissing)
     return (
-      <Empty title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that time'}`}>
+      <Empty
+        title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that time'}${isAdmin.value ? '' : ' that you may use'}`}
+      >
         <a class="button" href={href(['data'])}>
           All tables
         </a>
@@ -73,20 +75,13 @@ export function TablePage({
           <p class="muted">Reading the table …</p>
         )
       ) : tab === 'indexes' ? (
-        <Indexes db={db} table={table} canChange={isNow && permissions.canConfigure} onChanged={onChanged} />
+        <Indexes db={db} table={table} canChange={isNow && permissions.canConfigure} />
       ) : tab === 'changes' && isNow ? (
         <Feed db={db} table={table} primaryKey={primaryKey} />
       ) : tab === 'settings' && isNow ? (
-        <Settings db={db} table={table} onChanged={onChanged} />
+        <Settings db={db} table={table} />
       ) : (
-        <Documents
-          db={db}
-          table={table}
-          known={known}
-          primaryKey={primaryKey}
-          permissions={permissions}
-          onChanged={onChanged}
-        />
+        <Documents db={db} table={table} known={known} primaryKey={primaryKey} permissions={permissions} />
       )}
     </>
   );

@@ -1,12 +1,12 @@
-import { useState } from 'preact/hooks';
-import { formatTime } from '../format';
-import { droppedTables } from '../data/undrop';
-import { Choice, Empty, ErrorMessage } from '../components/controls';
+import { useEffect, useState } from 'preact/hooks';
+import { Choice, Empty } from '../components/controls';
 import { EraseDialog } from '../components/erase';
+import { ErrorMessage, Message } from '../components/message';
 import { RestoreDialog, type RestoreRequest } from '../components/restore';
 import { SearchProgress } from '../components/log_search';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
+import { Undrop, describeDrop, describeOlder, useDropped } from '../data/dropped';
 import { go, href, viewAt, viewedMs, path, setParams, query } from '../state/route';
 import { loadCatalog } from '../state/catalog';
 import { activityError, hasHistory, refreshActivity, span } from '../state/activity';
@@ -20,23 +20,24 @@ import { Timeline } from '../time/timeline';
 import { WRITES, WritesPage } from '../time/writes';
 
 /** Dropped tables that can be restored. */
-function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }) {
-  const { value } = useQuery(signal => loadCatalog(true, signal), [], 8);
-  const dropped = droppedTables(value);
+function DroppedTables({ onRestore }: { onRestore: (initial: RestoreRequest) => void }) {
+  const { value } = useQuery(signal => loadCatalog(true, signal), []);
+  const { shown, more } = useDropped(value);
   const [erased, setErased] = useState<string>();
-  return dropped.length === 0 ? null : (
+  return shown.length === 0 ? null : (
     <section class="card">
       <header>
         <h2>Dropped tables</h2>
       </header>
       <ul class="list">
-        {dropped.slice(0, 12).map(drop => (
+        {shown.map(drop => (
           <li key={`${drop.uuid}${drop.log_index}`} style={{ flexWrap: 'wrap' }}>
             <i class="dot bad" />
             <span class="grow truncate" style={{ minWidth: '120px' }}>
               {drop.table}
             </span>
-            <span class="muted nowrap">{formatTime(Date.parse(drop.time), true)}</span>
+            <span class="muted nowrap">{describeDrop(drop)}</span>
+            <Undrop drop={drop} />
             <button
               class="button"
               onClick={() => {
@@ -57,6 +58,11 @@ function Dropped({ onRestore }: { onRestore: (initial: RestoreRequest) => void }
           </li>
         ))}
       </ul>
+      {more > 0 && (
+        <div class="muted">
+          <Message text={describeOlder(more)} />
+        </div>
+      )}
       {erased && <EraseDialog table={erased} onClose={() => setErased(undefined)} />}
     </section>
   );
@@ -87,6 +93,7 @@ function Past() {
   const from = Date.parse(query.value.get('from') ?? '') || null;
   const setFrom = (ms: number | null): void => setParams({ from: ms === null ? '' : iso(ms) });
   const [initial, setInitial] = useState<RestoreRequest>();
+  useEffect(refreshActivity, []);
 
   if (!span.value)
     return (
@@ -118,7 +125,9 @@ function Past() {
         <Choice
           label="Mode"
           value={mode}
-          onChange={next => setParams({ from: next === 'two' ? iso(start) : null })}
+          onChange={next =>
+            next !== mode && setParams(next === 'two' ? { from: iso(at ?? start), at: null } : { from: null })
+          }
           options={[
             ['one', 'Point in time'],
             ['two', 'Compare'],
@@ -159,7 +168,7 @@ function Past() {
           <Comparison from={start} to={at} />
         </>
       )}
-      {activity && activity.drops.length > 0 && <Dropped onRestore={setInitial} />}
+      {activity && activity.drops.length > 0 && <DroppedTables onRestore={setInitial} />}
       {initial && <RestoreDialog initial={initial} onClose={() => setInitial(undefined)} />}
     </div>
   );

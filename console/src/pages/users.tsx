@@ -1,13 +1,14 @@
 import { useState } from 'preact/hooks';
 import { AccountDialog } from '../access/account';
 import { GrantDialog, GrantTable, grants } from '../access/grants';
-import { Dialog, Empty, Pill, ErrorMessage } from '../components/controls';
+import { Dialog, Empty, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
+import { ErrorMessage } from '../components/message';
 import type { PermissionRow, UserRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
-import { loadCatalog } from '../state/catalog';
-import { fetchNow, isPermissionError, write } from '../state/session';
+import { loadCatalog, namesIn } from '../state/catalog';
+import { fetchNow, isPermissionError } from '../state/session';
 
 /** null: a replicated user, whose password the source checks until one is set here. */
 const PASSWORDS: Record<string, string> = {
@@ -23,7 +24,7 @@ type DialogState =
   | { kind: 'grant'; start: Partial<PermissionRow> };
 
 export default function Users() {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal =>
       fetchNow<{ users: UserRow[]; grants: PermissionRow[] }>(
         r.expr({
@@ -49,10 +50,7 @@ export default function Users() {
         </Empty>
       </div>
     );
-  const scopes = (databases.value ?? []).flatMap(db => [
-    db.name,
-    ...db.tables.map(table => `${db.name}.${table.name}`),
-  ]);
+  const scopes = namesIn(databases.value ?? []);
   return (
     <div class="page">
       <header class="row wrap apart">
@@ -103,23 +101,17 @@ export default function Users() {
       {dialog?.kind === 'new' && (
         <AccountDialog
           onClose={close}
-          onDone={user => {
-            reload();
-            setTimeout(() => setDialog({ kind: 'grant', start: { user } })); // continue with the new user's permissions
-          }}
+          onCreated={user => setTimeout(() => setDialog({ kind: 'grant', start: { user } }))} // after this dialog has closed
         />
       )}
-      {dialog?.kind === 'password' && <AccountDialog user={dialog.user} onClose={close} onDone={reload} />}
+      {dialog?.kind === 'password' && <AccountDialog user={dialog.user} onClose={close} />}
       {dialog?.kind === 'no password' && (
         <Dialog
           title={`Clear the password of ${dialog.user}?`}
           isDestructive
           action="Clear"
           onClose={close}
-          onAction={async () => {
-            await write(system('users').get(dialog.user).update({ password: false }));
-            reload();
-          }}
+          onAction={writer => writer.write(system('users').get(dialog.user).update({ password: false }))}
         >
           <p>Anyone who can reach this server can then log in as {dialog.user}.</p>
         </Dialog>
@@ -131,7 +123,6 @@ export default function Users() {
           given={value.grants}
           start={dialog.start}
           onClose={close}
-          onDone={reload}
         />
       )}
       {dialog?.kind === 'remove' && (
@@ -140,10 +131,7 @@ export default function Users() {
           isDestructive
           action="Remove"
           onClose={close}
-          onAction={async () => {
-            await write(system('users').get(dialog.user).delete());
-            reload();
-          }}
+          onAction={writer => writer.write(system('users').get(dialog.user).delete())}
         >
           <p>Programs that log in as {dialog.user} stop working. No data is deleted.</p>
         </Dialog>

@@ -1,11 +1,14 @@
 // The queries that are running now, each with a button that cancels it.
 import { useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { seconds } from '../format';
-import { Dialog, ErrorMessage, notify } from '../components/controls';
+import { Dialog } from '../components/controls';
 import type { QueryJobRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
-import { fetchNow, isPermissionError, write } from '../state/session';
+import { fetchNow, isPermissionError } from '../state/session';
+import { notify } from '../state/toasts';
 
 const POLL_S = 2;
 const MAX_SHOWN = 50;
@@ -17,17 +20,16 @@ const isPoll = ({ info, duration_sec: duration }: QueryJobRow): boolean =>
   duration < 1 && info.query.includes('r.db("rethinkdb")');
 
 export function Running() {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal =>
       fetchNow<QueryJobRow[]>(system('jobs').filter({ type: 'query' }).orderBy(r.desc('duration_sec')), {}, signal),
     [],
     POLL_S,
   );
   const [target, setTarget] = useState<QueryJobRow>();
-  const cancel = async (): Promise<void> => {
-    const { deleted } = await write<{ deleted: number }>(system('jobs').get(target!.id).delete());
+  const cancel: Action = async writer => {
+    const { deleted } = await writer.write<{ deleted: number }>(system('jobs').get(target!.id).delete());
     notify(deleted ? 'The query was cancelled.' : 'The query had already ended.');
-    reload();
   };
   if (isPermissionError(error))
     return (

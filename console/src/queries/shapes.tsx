@@ -20,7 +20,7 @@ export type Column = keyof typeof COLUMNS;
 const NAMES = Object.keys(COLUMNS) as Column[];
 export const SORT_ORDERS = NAMES.map(name => [name, COLUMNS[name][0]] as const);
 
-export function Shapes({ rows, order, onChanged }: { rows: QueryStatsRow[]; order: Column; onChanged: () => void }) {
+export function Shapes({ rows, order }: { rows: QueryStatsRow[]; order: Column }) {
   if (!rows.length) return <p class="muted">No query has been recorded.</p>;
   return (
     <table class="plain stacks shapes">
@@ -55,7 +55,7 @@ export function Shapes({ rows, order, onChanged }: { rows: QueryStatsRow[]; orde
                     An index on <code>{fieldsOf(row.advice)}</code> would avoid the scan of {row.advice.db}.
                     {row.advice.table}.
                   </span>
-                  <CreateIndex advice={row.advice} onCreated={onChanged} />
+                  <CreateIndex advice={row.advice} />
                 </div>
               )}
             </td>

@@ -15,6 +15,9 @@ export class QueryError extends Error {
   get isPermissionError(): boolean {
     return this.code === PERMISSION;
   }
+  get isIndeterminate(): boolean {
+    return this.code === OP_INDETERMINATE;
+  }
   /** The operation that failed has had no effect. */
   get isRefusal(): boolean {
     return this.code === PERMISSION || this.code === OP_FAILED;
@@ -38,6 +41,7 @@ export interface QueryResponse {
 
 const PERMISSION = 6000000,
   OP_FAILED = 4100000,
+  OP_INDETERMINATE = 4200000,
   START = 1,
   CONTINUE = 2,
   STOP = 3;
@@ -46,6 +50,8 @@ const ATOM = 1,
   FIRST_ERROR = 16,
   COMPILE_ERROR = 17;
 const FEEDS = new Set([1, 2, 3, 4]); // response notes that indicate a changefeed
+const GATEWAY_ERRORS = new Set([502, 504]); // of a reverse proxy
+const NO_RESPONSE = 'The server is not responding.';
 const NOT_OPEN = 'This HTTP connection is not open.';
 const OPTIONS = { time_format: 'raw', binary_format: 'raw', group_format: 'raw' };
 
@@ -62,7 +68,7 @@ export async function send(path: string, init: RequestInit = {}): Promise<Respon
     response = await fetch(`.${path}`, { ...init, headers: { 'x-csrf-token': csrfToken } });
   } catch (error) {
     if (init.signal?.aborted) throw error;
-    throw new Unreachable('The server is not responding.');
+    throw new Unreachable(NO_RESPONSE);
   }
   if (response.status === 401) throw new LoggedOut((await response.text()).trim());
   return response;
@@ -130,8 +136,13 @@ export class Connection {
     new DataView(body.buffer).setBigUint64(0, BigInt(token), true);
     body.set(text, 8);
     const response = await send(`/ajax/reql/?conn_id=${encodeURIComponent(id)}`, { method: 'POST', body, signal });
+    if (GATEWAY_ERRORS.has(response.status)) throw new Unreachable(NO_RESPONSE);
     if (!response.ok) throw new QueryError(`Server error: ${(await response.text()).trim()}`);
-    const frame = new Uint8Array(await response.arrayBuffer());
+    const frame = new Uint8Array(
+      await response.arrayBuffer().catch((error: Error) => {
+        throw signal?.aborted ? error : new Unreachable(NO_RESPONSE);
+      }),
+    );
     const {
       t: kind,
       r: items,

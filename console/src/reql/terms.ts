@@ -85,6 +85,16 @@ function contains(raw: Raw, matches: (term: Raw[]) => boolean): boolean {
 
 const hasRow = (raw: Raw): boolean => contains(raw, ([number]) => number === IMPLICIT_VAR);
 
+const WRITES = new Set(
+  Object.values({
+    ...{ update: 53, delete: 54, replace: 55, insert: 56, forEach: 68, sync: 138, grant: 188, setWriteHook: 189 },
+    ...{ dbCreate: 57, dbDrop: 58, tableCreate: 60, tableDrop: 61, reconfigure: 176, rebalance: 179 },
+    ...{ indexCreate: 75, indexDrop: 76, indexRename: 156 },
+  }),
+);
+export const isWrite = (raw: Raw): boolean => Array.isArray(raw) && WRITES.has(raw[0]);
+export const writes = (raw: Raw): boolean => contains(raw, isWrite);
+
 export const letters = (name: string): string => name.toLowerCase().replaceAll('_', '');
 
 export const isPlain = (value: unknown): value is Record<string, unknown> =>
@@ -271,6 +281,7 @@ const CONSOLE_TERMS: TermRow[] = [
   ['SET_INSERT', 88, 2, []],
   ['SET_DIFFERENCE', 91, 2, []],
   ['EPOCH_TIME', 101, 1, []],
+  ['UNION', 44, 0, []],
 ];
 
 export const r = makeR(CONSOLE_TERMS);

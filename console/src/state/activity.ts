@@ -1,9 +1,13 @@
 // Write activity since the earliest restorable time, for the time bar and the Time page.
-import { computed, effect, signal, untracked } from '@preact/signals';
+//
+// Reading it starts a worker on the server. So it is read when the server has news (`server.pulse`), and otherwise
+// only if the log has grown, at long intervals. Past days are read once.
+import { computed, effect, signal } from '@preact/signals';
 import { Cancelled, search } from '../components/log_search';
-import type { ActivityReport, LargeWriteRow } from '../reql/rows';
+import type { ActivityReport } from '../reql/rows';
 import { openBranch } from './branch';
-import { isAdmin, recoveryWindow } from './server';
+import { type Loaded, watch } from './query';
+import { type Pulse, isAdmin, readPulse, recoveryWindow } from './server';
 import { session } from './session';
 import { loadUndos } from './undos';
 
@@ -11,157 +15,148 @@ export interface Range {
   low: number;
   high: number;
 }
-export interface Span extends Range {
+
+/** A report, with the start and the length of its steps. */
+interface Part {
+  low: number;
   stepMs: number;
-  activity: ActivityReport | null;
+  report: ActivityReport;
+}
+
+export interface Activity extends Pick<ActivityReport, 'since' | 'large' | 'drops' | 'gaps'> {
+  /** The steps in which rows were written or deleted. */
+  bars: (Range & { rows: number })[];
+}
+
+export interface Span extends Range {
+  activity: Activity | null;
 }
 
 const MINUTE = 60_000,
+  DAY = 24 * 60 * MINUTE,
+  YEAR = 366 * DAY,
   SHORT_SPAN = 15 * MINUTE,
   STEPS = 360;
-const RETRY_MS = 15_000;
-const STORAGE_KEY = 'rewinddb.console.activity';
-const YEAR = 366 * 24 * 60 * MINUTE;
-const OVERLAP_MS = 10 * MINUTE; // is counted again, for the writes that were still running
-/** The runs per day from which a query counts as routine. */
-export const ROUTINE_TIMES = 3;
+const SETTLED_MS = 120 * MINUTE; // after the end of a day, the server no longer adds writes to its lines
+const MAX_LOAD_SHARE = 0.005; // of the time, without news
+const STORAGE_KEY = 'rewinddb.console.past_days';
 
-/** The bucket size in seconds that gives at most STEPS buckets. Only short spans get buckets below a minute. */
+/** The step that gives at most STEPS bars. Only short spans get steps below a minute. */
 function stepOf(spanMs: number): number {
-  const minimum = spanMs / STEPS / 1000;
-  const short = spanMs <= SHORT_SPAN ? [1, 2, 5].find(step => step >= minimum) : undefined;
-  return short ?? Math.max(60, Math.ceil(minimum / 60) * 60);
+  const short = spanMs <= SHORT_SPAN ? [1000, 2000, 5000].find(step => step >= spanMs / STEPS) : undefined;
+  return short ?? Math.max(1, Math.ceil(spanMs / STEPS / MINUTE)) * MINUTE;
+}
+
+async function readPart(low: number, high: number, stepMs: number, signal?: AbortSignal): Promise<Part> {
+  const key = [new Date(low).toISOString(), new Date(high).toISOString(), stepMs / 1000];
+  return { low, stepMs, report: await search<ActivityReport>('activity', key, signal) };
+}
+
+/** parts: the newest first. What lies before `low` has expired since they were read. */
+function spanOf(low: number, high: number, parts: Part[]): Span {
+  const isKept = ({ time }: { time: string }): boolean => Date.parse(time) >= low;
+  const bars = parts.flatMap(({ low: first, stepMs, report: { written, deleted } }) =>
+    written.map((rows, at) => ({
+      low: first + at * stepMs,
+      high: first + (at + 1) * stepMs,
+      rows: rows + deleted[at]!,
+    })),
+  );
+  const activity = {
+    since: parts[0]!.report.since,
+    large: parts.flatMap(part => part.report.large).filter(isKept),
+    drops: parts.flatMap(part => part.report.drops).filter(isKept),
+    gaps: parts.flatMap(part => part.report.gaps),
+    bars: bars.filter(bar => bar.rows),
+  };
+  return { low, high, activity };
 }
 
 /** Writes and drops between two times. */
-export async function activityOf(low: number, high: number, signal?: AbortSignal): Promise<Span> {
-  const stepS = stepOf(high - low);
-  const key = [new Date(low).toISOString(), new Date(high).toISOString(), stepS];
-  const activity = await search<ActivityReport>('activity', key, signal);
-  return { low, high, stepMs: stepS * 1000, activity };
-}
+export const activityOf = async (low: number, high: number, signal: AbortSignal): Promise<Span> =>
+  spanOf(low, high, [await readPart(low, high, stepOf(high - low), signal)]);
 
-/** Keeps the largest query and the largest loop of each shape and day, in the server's order. */
-function mergeLarge(writes: LargeWriteRow[]): LargeWriteRow[] {
-  const size = (one: LargeWriteRow): number => one.changed + one.deleted;
-  const tier = (one: LargeWriteRow): number => (one.queries <= 1 ? 0 : one.times < ROUTINE_TIMES ? 1 : 2);
-  const largest = new Map<string, LargeWriteRow>();
-  for (const write of writes) {
-    const key = JSON.stringify([write.time.slice(0, 10), write.user, write.text, write.queries > 1]);
-    const other = largest.get(key) ?? write;
-    largest.set(key, { ...(size(write) > size(other) ? write : other), times: Math.max(write.times, other.times) });
+/** The days before `cut`, which are kept for the next page load too. */
+async function pastDays(low: number, cut: number, stepMs: number): Promise<Part> {
+  const stored = JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? 'null') as (Part & { cut: number }) | null;
+  if (stored?.cut === cut && stored.low <= low) return stored;
+  const part = await readPart(low, cut, stepMs);
+  try {
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify({ ...part, cut }));
+  } catch {
+    // The storage is full, and only saves time.
   }
-  return [...largest.values()].sort((a, b) => tier(a) - tier(b) || size(b) - size(a));
+  return part;
 }
 
-/** Extends a span to `high`, for which the server reads only the newest log. Null if all has to be loaded again. */
-async function extend({ low, high: end, stepMs, activity: old }: Span, high: number): Promise<Span | null> {
-  const kept = Math.floor((end - OVERLAP_MS - low) / stepMs);
-  if (!old?.since || kept <= 0 || high <= end || stepMs < MINUTE || high - low > 4 * STEPS * stepMs) return null;
-  // The first step of a report also counts the start of its first minute, so it is requested but not used.
-  const from = low + (kept - 1) * stepMs;
-  const key = [new Date(from).toISOString(), new Date(high).toISOString(), stepMs / 1000, { whole_days: false }];
-  const tail = await search<ActivityReport>('activity', key).catch((error: Error) => {
-    if (error.message.includes('is read with get')) return null; // a leader of 0.7, which has its own cache
-    throw error;
-  });
-  if (!tail?.since || tail.since < old.since || tail.log_index < old.log_index) return null;
-  const since = Date.parse(tail.since);
-  const expired = Math.max(Math.ceil((since - low) / stepMs), 0);
-  const isKept = (time: string): boolean => Date.parse(time) >= since && Date.parse(time) < from;
-  const join = (name: 'written' | 'deleted') => [...old[name].slice(0, kept), ...tail[name].slice(1)].slice(expired);
-  const activity = {
-    ...tail,
-    written: join('written'),
-    deleted: join('deleted'),
-    drops: [...old.drops.filter(drop => isKept(drop.time)), ...tail.drops],
-    gaps: [...old.gaps.filter(([, until]) => isKept(until)), ...tail.gaps],
-    large: mergeLarge([...old.large.filter(write => Date.parse(write.time) >= since), ...tail.large]),
-  };
-  return { low: low + expired * stepMs, high, stepMs, activity };
+/** since: the start of the history, as far as it is known. */
+async function readSpan(high: number, since: string | null): Promise<Span> {
+  const low = since === null ? high - 60 * MINUTE : Math.min(Math.max(Date.parse(since), high - 10 * YEAR), high - 1);
+  const cut = Math.floor((high - SETTLED_MS) / DAY) * DAY,
+    stepMs = stepOf(high - low);
+  const recent = await readPart(Math.max(low, cut), high, stepMs);
+  // A vault that was just added may reach further back.
+  if (recent.report.since !== null && Date.parse(recent.report.since) < Date.parse(since ?? '9999'))
+    return readSpan(high, recent.report.since);
+  const parts = low < cut ? [recent, await pastDays(low, cut, stepMs)] : [recent];
+  return spanOf(Math.min(Math.max(low, Date.parse(recent.report.since ?? '1970')), high - 1), high, parts);
 }
 
-const loaded = signal<Span | null>(null);
+let last: { pulse: Pulse; span: Span; tookMs: number } | undefined;
+let isAsked = false;
+
+async function load(): Promise<Span> {
+  if (!isAsked && state.value.error && wasCancelled(state.value.error)) throw state.value.error;
+  const pulse = await readPulse(),
+    high = Date.parse(pulse.time) + 1,
+    began = performance.now();
+  if (last?.pulse.revision === pulse.revision) {
+    if (last.pulse.log_index === pulse.log_index) return { ...last.span, high };
+    if (!isAsked && last.tookMs > MAX_LOAD_SHARE * (high - last.span.high)) return last.span;
+  }
+  isAsked = false;
+  await loadUndos();
+  // Only a report has the start of the server's own history. One of the future reads the least log.
+  const since = last
+    ? last.span.activity!.since
+    : (await readPart(high + YEAR, high + YEAR + MINUTE, MINUTE)).report.since;
+  last = { pulse, span: await readSpan(high, since), tookMs: performance.now() - began };
+  return last.span;
+}
+
+const wasCancelled = (error: Error): boolean => error instanceof Cancelled || error.cause instanceof Cancelled;
+
+const NOT_LOADED = { value: undefined, error: undefined, isLoading: true };
+const state = signal<Loaded<Span>>(NOT_LOADED);
+let watched: ReturnType<typeof watch> | undefined;
+
 /** Why the activity could not be loaded the last time. */
-export const activityError = signal<Error | undefined>(undefined);
+export const activityError = computed(() => state.value.error);
+/** Whether the activity is being read because a page has asked for it. */
+export const isActivityLoading = computed(() => state.value.isLoading);
 /** The whole recovery window. `activity` is null until it has loaded. */
 export const span = computed<Span | null>(() => {
-  if (loaded.value || !isAdmin.value || !recoveryWindow.value) return loaded.value;
-  return { low: recoveryWindow.value.since, high: Date.now(), stepMs: MINUTE, activity: null };
+  if (state.value.value) return state.value.value;
+  return isAdmin.value && recoveryWindow.value
+    ? { low: recoveryWindow.value.since, high: Date.now(), activity: null }
+    : null;
 });
-export const hasHistory = computed(
-  () => span.value !== null && (loaded.value === null || loaded.value.activity?.since != null),
-);
+export const hasHistory = computed(() => span.value !== null && span.value.activity?.since !== null);
 
-async function loadAll(high: number): Promise<Span> {
-  // The server's own history may reach further back than the vaults, so only its report has the start.
-  // One of the future reads the least log.
-  const { activity } = await activityOf(high + YEAR, high + YEAR + MINUTE);
-  const since = activity?.since ? Math.max(Date.parse(activity.since), high - 10 * YEAR) : high;
-  return activityOf(since < high ? since : high - 60 * MINUTE, high);
-}
-
-async function load(): Promise<void> {
-  const high = Date.now();
-  await loadUndos();
-  const found = (loaded.value && (await extend(loaded.value, high))) ?? (await loadAll(high));
-  loaded.value = found;
-  try {
-    sessionStorage.setItem(STORAGE_KEY, JSON.stringify(found));
-  } catch {
-    // The cache only speeds up the next page load.
-  }
-}
-
-/** The activity that was cached before the page was reloaded. */
-function loadStored(): Span | null {
-  try {
-    return JSON.parse(sessionStorage.getItem(STORAGE_KEY) ?? 'null') as Span | null;
-  } catch {
-    return null;
-  }
-}
-
-let timer: ReturnType<typeof setTimeout> | undefined;
-let isLoading = false,
-  isOutdated = false; // another poll was due meanwhile
-
-async function poll(): Promise<void> {
-  clearTimeout(timer);
-  if (document.hidden || !isAdmin.value || openBranch !== null) return;
-  if (activityError.value instanceof Cancelled) return;
-  isOutdated = isLoading;
-  if (isLoading) return;
-  isLoading = true;
-  activityError.value = await load().then(
-    () => undefined,
-    (error: Error) => error,
-  ); // the previous activity stays
-  isLoading = false;
-  if (isOutdated) return poll();
-  timer = setTimeout(poll, activityError.value ? RETRY_MS : MINUTE);
-}
-
-const ARCHIVE_DELAY_MS = 2500; // the time after which a write has normally been archived
-
-/** Reloads the activity, for example after a table was dropped or a vault was added. */
+/** Reads the activity if anything has been written. Pages that list it call this when they open. */
 export function refreshActivity(): void {
-  activityError.value = undefined;
-  void poll();
-  setTimeout(() => void poll(), ARCHIVE_DELAY_MS);
+  isAsked = true;
+  watched?.reload();
 }
 
+const hasSession = computed(() => session.value !== null);
 effect(() => {
-  if (openBranch !== null) return;
-  const isKnown = isAdmin.value;
-  untracked(() => {
-    // signals read here must not trigger this effect
-    if (isKnown) loaded.value ??= loadStored();
-    else if (session.value !== null) {
-      loaded.value = null;
-      sessionStorage.removeItem(STORAGE_KEY);
-    }
-    void poll();
-  });
+  if (!hasSession.value || openBranch !== null) return undefined;
+  if (!isAdmin.value) return sessionStorage.removeItem(STORAGE_KEY);
+  const timer = setTimeout(() => (watched = watch(load, 60, next => (state.value = next)))); // outside this effect
+  return () => {
+    clearTimeout(timer);
+    watched?.stop();
+    [last, watched, state.value] = [undefined, undefined, NOT_LOADED];
+  };
 });
-document.addEventListener('visibilitychange', () => void poll());

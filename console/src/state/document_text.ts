@@ -4,7 +4,7 @@ import { isTime, isoOf, localOffset } from '../format';
 const ISO = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
 const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
 // Strings are matched too, so that their contents are left alone.
-const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\b(Date|Binary)\(\s*"([^"]*)"\s*\)/g;
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\b(Date|Binary)\(\s*"([^"]*)"\s*\)|-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g;
 
 /** Parses ISO 8601 as a ReQL time; undefined if it is invalid. Without an offset, the browser's time zone applies. */
 export function parseTime(text: string): object | undefined {
@@ -14,10 +14,21 @@ export function parseTime(text: string): object | undefined {
   return { $reql_type$: 'TIME', epoch_time: ms / 1000, timezone: zone === 'Z' ? '+00:00' : zone || localOffset(ms) };
 }
 
+/** Throws RangeError for a number that JavaScript and ReQL would turn into another integer, or into infinity. */
+function checkNumber(token: string): void {
+  const value = Number(token);
+  const digitsOf = (text: string): string => text.replace(/e.*|\D/g, '').replace(/0+$/, '');
+  const isRounded = (): boolean => /^-?\d{16,}$/.test(token) && BigInt(token) !== BigInt(value);
+  // 2 ** 70 is printed as 1180591620717411300000, which is not its exact value but means it.
+  if (!Number.isFinite(value) || (isRounded() && digitsOf(token) !== digitsOf(value.toExponential())))
+    throw new RangeError(`${token} cannot be stored exactly as a number. Put it in quotes to store it as a string.`);
+}
+
 /** Throws on invalid text. */
 export const parseDocument = (text: string): unknown =>
   JSON.parse(
     text.replace(TOKEN, (token, kind: string | undefined, data: string) => {
+      if (/^[-\d]/.test(token)) checkNumber(token);
       if (kind === undefined) return token;
       const value =
         kind === 'Date'

@@ -3,7 +3,8 @@
 import { isTime, isoOf } from '../format';
 import { type Term, r } from '../reql/terms';
 import { parseDocument, parseTime } from './document_text';
-import { fetchNow, write } from './session';
+import type { Writer } from './actions';
+import { fetchNow } from './session';
 
 export interface DocumentRef {
   db: string;
@@ -23,10 +24,15 @@ const CHANGED = 'The document was changed concurrently.';
 
 export const termOf = ({ db, table, key }: DocumentRef): Term => r.db(db).table(table).get(key);
 
-async function change(docRef: DocumentRef, isSeen: (row: Term) => Term, next: (row: Term) => unknown): Promise<Row> {
+async function change(
+  writer: Writer,
+  docRef: DocumentRef,
+  isSeen: (row: Term) => Term,
+  next: (row: Term) => unknown,
+): Promise<Row> {
   const document = termOf(docRef);
   try {
-    const response = await write<{ changes: { new_val: Row }[] }>(
+    const response = await writer.write<{ changes: { new_val: Row }[] }>(
       document.replace((row: Term) => r.branch(isSeen(row), next(row), r.error(CHANGED)), { returnChanges: 'always' }),
     );
     return response.changes[0]!.new_val;
@@ -37,16 +43,29 @@ async function change(docRef: DocumentRef, isSeen: (row: Term) => Term, next: (r
 }
 
 /** Replaces the document if it still equals `seen`. null stands for a missing document. */
-export const replaceIfUnchanged = (docRef: DocumentRef, seen: Row | null, next: Row | null): Promise<Row> =>
+export const replaceIfUnchanged = (
+  writer: Writer,
+  docRef: DocumentRef,
+  seen: Row | null,
+  next: Row | null,
+): Promise<Row> =>
   change(
+    writer,
     docRef,
     row => row.eq(seen),
     () => next,
   );
 
 /** Sets a field if it still equals `seen`. undefined stands for a missing field. */
-export const setField = (docRef: DocumentRef, name: string, seen: unknown, next: unknown): Promise<Row> =>
+export const setField = (
+  writer: Writer,
+  docRef: DocumentRef,
+  name: string,
+  seen: unknown,
+  next: unknown,
+): Promise<Row> =>
   change(
+    writer,
     docRef,
     row => row.ne(null).and(row.pluck(name).eq(seen === undefined ? {} : { [name]: seen })),
     row => (next === undefined ? row.without(name) : row.merge({ [name]: r.literal(next) })),
@@ -70,7 +89,8 @@ export function valueOf(text: string, old: unknown): unknown {
   if (text.trim() === '') return undefined;
   try {
     return parseDocument(text);
-  } catch {
+  } catch (error) {
+    if (error instanceof RangeError) throw error;
     if (old === undefined || old === null) return text;
     throw new Error('Write JSON: a number, true, false or null, or a string in "quotes".');
   }
@@ -82,11 +102,17 @@ export const fitsLine = (value: unknown): boolean =>
     ? String(value).length <= 400 && !/[\r\n]/.test(String(value))
     : false;
 
-/** A copy of the row with the value at a path replaced; undefined removes it. */
+export const isRow = (value: unknown): value is Row =>
+  value !== null && typeof value === 'object' && !Array.isArray(value) && !('$reql_type$' in value);
+
+/** A copy of the row with the value at a path replaced; undefined removes it. Throws if a parent is no object. */
 export function withField(row: Row, [name = '', ...rest]: string[], value: unknown): Row {
-  const next = { ...row };
-  const inner = rest.length ? withField((row[name] ?? {}) as Row, rest, value) : value;
-  if (inner === undefined) delete next[name];
-  else next[name] = inner;
-  return next;
+  const parent = Object.hasOwn(row, name) ? row[name] : {};
+  if (rest.length && !isRow(parent))
+    throw new Error(
+      `\`${name}\` is no longer an object, so it cannot get the field \`${rest.join('.')}\`. Revert \`${name}\` first.`,
+    );
+  const inner = rest.length ? withField(parent as Row, rest, value) : value;
+  const { [name]: _, ...others } = row;
+  return inner === undefined ? others : { ...row, [name]: inner };
 }

@@ -5,7 +5,8 @@ import { connection, isPermissionError, trackError } from './session';
 
 const RETRY_MS = 2000;
 
-/** Passes each batch of changes to `onChanges`. Returns the error while the feed is interrupted. */
+/** Passes each batch of changes to `onChanges`. That gets an empty batch whenever the feed opens, because changes
+ *  may have been missed until then. Returns the error while the feed is interrupted. */
 export function useFeed<T>(
   make: () => Term,
   key: string,
@@ -23,6 +24,7 @@ export function useFeed<T>(
           let response = await connection.start(make());
           token = response.token;
           setError(undefined);
+          if (isActive) onChanges([]);
           while (isActive && response.isPartial) {
             if (response.items.length) onChanges(response.items as T[]);
             response = await connection.next(token);

@@ -3,16 +3,16 @@ import { type Term, r } from '../reql/terms';
 import { useQuery } from './query';
 import { BRANCH_PAGES, openBranch } from './branch';
 import { isAdmin, canReadSystem } from './server';
-import { fetchNow, isPermissionError, session } from './session';
+import { isPermissionError, runQuery, session } from './session';
 
 export interface Permissions {
   canWrite: boolean;
   canConfigure: boolean;
 }
 
-async function may(term: Term, signal?: AbortSignal): Promise<boolean> {
+export async function may(term: Term, signal?: AbortSignal): Promise<boolean> {
   try {
-    await fetchNow(term, {}, signal);
+    await runQuery(term, {}, signal);
     return true;
   } catch (error) {
     if (isPermissionError(error)) return false;
@@ -28,7 +28,7 @@ export const mayConfigure = async (db: string, signal?: AbortSignal): Promise<bo
 export async function mayCreateDatabases(known: string, signal?: AbortSignal): Promise<boolean> {
   if (isAdmin.value) return true;
   try {
-    await fetchNow(r.dbCreate(known), {}, signal);
+    await runQuery(r.dbCreate(known), {}, signal);
   } catch (error) {
     if (isPermissionError(error)) return false;
     if (!(error as Error).message.includes('already exists')) throw error;

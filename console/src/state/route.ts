@@ -32,6 +32,9 @@ export function href(parts: string[], more: Record<string, string> = {}): string
   return `#/${parts.map(encodeURIComponent).join('/')}${search ? `?${search}` : ''}`;
 }
 
+/** A link to the present, whatever time is viewed. */
+export const hrefNow = (parts: string[]): string => `#/${parts.map(encodeURIComponent).join('/')}`;
+
 export const go = (parts: string[], more: Record<string, string> = {}): void => {
   location.hash = href(parts, more);
 };

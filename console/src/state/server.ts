@@ -1,10 +1,18 @@
-// Server status that all pages share: issues, vaults and traffic. It is polled with one query while the page is
-// visible.
-import { batch, computed, effect, signal, untracked } from '@preact/signals';
-import type { ClusterEngine, DrillReport, IssueRow, TaskJob, VaultDocument, VaultStatus } from '../reql/rows';
+// Server status that all pages share: issues, vaults, members and traffic.
+//
+// While the page is visible, the server is asked every few seconds whether it has news: a large write, a drop or a
+// finished job. That costs almost nothing, and makes the whole page load its data again.
+import { computed, effect, signal, untracked } from '@preact/signals';
+import type { ActivityRevision, ClusterEngine, IssueRow, MemberRow, VaultDocument, VaultStatus } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
-import { fetchNow, isFenced, isLeaderless, isPermissionError, session } from './session';
+import { type Loaded, invalidate, watch } from './query';
+import { page } from './route';
+import { fetchNow, isFenced, isLeaderless, isPermissionError, isReachable, session } from './session';
+
+const PULSE_S = 3,
+  STATUS_S = 9,
+  FORBIDDEN_S = 60;
 
 export type Vault = Pick<
   VaultDocument,
@@ -21,83 +29,90 @@ export interface ServerStatus {
   restorable: Restorable[];
   vaults: Vault[];
   engine: ClusterEngine;
-  drill: TaskJob | null;
 }
 
-/** The result of a drill in each of its vaults. */
-export const reportsOf = (drill: TaskJob | null): Partial<DrillReport>[] => Object.values(drill?.result ?? {});
-
-export const serverStatus = signal<ServerStatus | null>(null);
+const NOT_LOADED = { value: undefined, error: undefined, isLoading: true };
+const state = signal<Loaded<ServerStatus>>(NOT_LOADED);
+export const serverStatus = computed(() => state.value.value ?? null);
 /** Why the last poll failed. `serverStatus` is then out of date. */
-export const statusError = signal<Error | undefined>(undefined);
+export const statusError = computed(() => (isPermissionError(state.value.error) ? undefined : state.value.error));
 
-export const everyS = signal(8);
 /** Whether this user may read the `rethinkdb` database; null until that is known. */
 export const canReadSystem = signal<boolean | null>(null);
-export const isAdmin = computed(() => session.value?.user === 'admin');
+const user = computed(() => session.value?.user);
+export const isAdmin = computed(() => user.value === 'admin');
 export const issues = signal<IssueRow[]>([]);
+/** A server that is down has an issue for each table. */
+export const issueCount = computed(
+  () => new Set(issues.value.map(one => (one.type === 'table_availability' ? one.type : one.id))).size,
+);
 
 const all = (name: string) => system(name).coerceTo('array');
 
-async function load(): Promise<void> {
-  const drills = system('backup_tasks').filter({ task: 'drill', state: 'successful' }).orderBy(r.desc('finished'));
+async function loadStatus(): Promise<ServerStatus> {
   const term = r.expr({
     issues: all('current_issues'),
     vaults: all('vaults').without('options', 'environment'),
     restorable: isAdmin.value ? all('restorable') : [],
     engine: system('stats').get(['cluster'])('query_engine'),
-    drill: drills.limit(1).coerceTo('array').nth(0).default(null),
   });
   try {
     const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: IssueRow[] }>(term);
-    batch(() => {
-      canReadSystem.value = true;
-      serverStatus.value = status;
-      statusError.value = undefined;
-      issues.value = found;
-    });
+    canReadSystem.value = true;
+    issues.value = found;
+    return status;
   } catch (error) {
     if (isPermissionError(error)) {
       canReadSystem.value = false;
-      return;
+      issues.value = [];
+    } else {
+      // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
+      issues.value = await fetchNow<IssueRow[]>(all('current_issues')).catch(() => issues.value);
     }
-    statusError.value = error as Error;
-    // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
-    issues.value = await fetchNow<IssueRow[]>(all('current_issues')).catch(() => issues.value);
+    throw error;
   }
 }
 
-let timer: ReturnType<typeof setTimeout> | undefined;
-let generation = 0;
+/** Only admin may read them. Without a leader, they are this server's own view. */
+export const loadMembers = (signal: AbortSignal): Promise<MemberRow[]> =>
+  fetchNow(all('members').orderBy('id'), {}, signal);
 
-async function poll(): Promise<void> {
-  clearTimeout(timer);
-  const mine = (generation += 1);
-  if (document.hidden || !session.value?.user || openBranch !== null) return;
-  await load();
-  if (mine === generation) timer = setTimeout(poll, (canReadSystem.value === false ? 60 : everyS.value) * 1000);
+export type Pulse = ActivityRevision;
+let revision: string | undefined;
+
+export async function readPulse(): Promise<Pulse> {
+  const pulse = await fetchNow<Pulse>(system('activity').get('revision'));
+  const isNews = revision !== undefined && revision !== pulse.revision;
+  revision = pulse.revision;
+  if (isNews) invalidate();
+  return pulse;
 }
 
-/** Polls immediately, for use after a change. */
-export const refresh = (): void => {
-  void poll();
-};
+const statusS = computed(() =>
+  canReadSystem.value === false ? FORBIDDEN_S : page.value === 'overview' ? PULSE_S : STATUS_S,
+);
 
 effect(() => {
-  const user = session.value?.user;
+  void user.value;
+  state.value = NOT_LOADED;
   canReadSystem.value = null;
-  serverStatus.value = null;
-  statusError.value = undefined;
   issues.value = [];
-  if (user) untracked(() => void poll());
 });
 effect(() => {
-  if (everyS.value < 8) untracked(() => void poll());
+  if (!user.value || openBranch !== null) return undefined;
+  const everyS = statusS.value;
+  return untracked(() => watch(loadStatus, everyS, next => next.isLoading || (state.value = next))).stop;
 });
+effect(() => {
+  // A failure of the pulse is not shown, because the status fails with it.
+  if (isAdmin.value && openBranch === null) return untracked(() => watch(readPulse, PULSE_S, () => undefined)).stop;
+  return undefined;
+});
+// All parts of a page are marked as old together, and recover together.
+isReachable.subscribe(() => invalidate());
 effect(() => {
   isLeaderless.value = issues.value.some(issue => issue.type === 'cluster_unavailable');
 });
-document.addEventListener('visibilitychange', () => void poll());
 
 /** Whether the server cannot use a vault's location, so that its inventory is unknown or out of date. */
 export const isUnavailable = ({ state }: Vault): boolean => state === 'unavailable' || state === 'refused';

@@ -2,7 +2,7 @@
 import { signal } from '@preact/signals';
 import { Connection, LoggedOut, QueryError, Unreachable, send, setToken } from '../reql/connection';
 import type { SessionState } from '../reql/rows';
-import type { Raw, Term } from '../reql/terms';
+import { type Raw, type Term, writes } from '../reql/terms';
 import { viewedTime } from './route';
 
 /** Whether the cluster is demoted or replaced, which every page then shows. */
@@ -47,8 +47,14 @@ export function trackError(error: unknown): Error {
   return error as Error;
 }
 
-/** Runs a query on the current data and returns its complete result. */
+/** Runs a query that only reads, on the current data, and returns its complete result. */
 export async function fetchNow<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
+  if (writes(term.raw)) throw new TypeError('Only an action may write.');
+  return runQuery(term, options, signal);
+}
+
+/** Runs any query. It is for `actions` and `jobs`, and for the probes of `permissions`, which change nothing. */
+export async function runQuery<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
   try {
     let response = await connection.start(term, options, signal);
     isReachable.value = true;
@@ -86,16 +92,6 @@ export async function* batchesOf(
   }
 }
 
-/** A write was rejected with `first_error`. */
-export class WriteRejected extends Error {}
-
-/** Runs a write. Throws WriteRejected if it failed for a row. */
-export async function write<T>(term: Term): Promise<T> {
-  const response = await fetchNow<T & { first_error?: string }>(term);
-  if (response.first_error) throw new WriteRejected(response.first_error);
-  return response;
-}
-
 /** Runs a query at the viewed time and returns its complete result. */
 export const fetchViewed = <T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> =>
   fetchNow<T>(term, { ...viewOptions(), ...browseOptions(), ...options }, signal);
@@ -109,3 +105,7 @@ export const browseOptions = (): Record<string, Raw> =>
 
 /** Whether an error is a permission error. */
 export const isPermissionError = (error: unknown): boolean => error instanceof QueryError && error.isPermissionError;
+
+/** Whether a write that has failed may have taken effect nevertheless. */
+export const isUncertain = (error: unknown): boolean =>
+  error instanceof Unreachable || (error instanceof QueryError && error.isIndeterminate);

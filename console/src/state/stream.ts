@@ -15,6 +15,7 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
     isLoading: true,
     isOver: false,
   });
+  const [readMs, setReadMs] = useState<number>();
   const open = useRef({ token: 0, isFetching: false });
   const stop = (): void => {
     if (open.current.token) connection.stop(open.current.token).catch(() => undefined);
@@ -34,12 +35,15 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
           return;
         }
         mine.isFetching = false;
+        setReadMs(Date.now());
         mine.token = response.isPartial ? response.token : 0;
         setShown({ rows: response.isValue ? (response.items[0] as unknown[]) : response.items, shownFor: key });
         setState({ isLoading: false, isOver: !response.isPartial });
       },
       error => {
-        if (mine === open.current) setState({ error: trackError(error), isLoading: false, isOver: true });
+        if (mine !== open.current) return;
+        setShown({ rows: [], shownFor: key });
+        setState({ error: trackError(error), isLoading: false, isOver: true });
       },
     );
     return stop;
@@ -71,5 +75,5 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
   /** Replaces the loaded row that matches `isSame`. */
   const put = (row: unknown, isSame: (one: unknown) => boolean): void =>
     setRows(old => old.map(one => (isSame(one) ? row : one)));
-  return { rows, isStale: shownFor !== key, ...state, more, put };
+  return { rows, isStale: shownFor !== key, readMs, ...state, more, put };
 }

@@ -7,7 +7,10 @@ import { fetchNow } from './session';
 export const sumOf = (counts: Record<string, number>): number =>
   Object.values(counts).reduce((sum, rows) => sum + rows, 0);
 
-type Done = Pick<UndoJob, 'id' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'> &
+type Done = Pick<
+  UndoJob,
+  'id' | 'state' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'
+> &
   Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields'>;
 
 const isPartial = (undo: Done): boolean =>
@@ -17,14 +20,15 @@ const isPartial = (undo: Done): boolean =>
 /** Successful undos that covered their queries completely, newest first. */
 export const done = signal<Done[]>([]);
 
-const undoIds = signal(new Set<Done['undo']>()); // also those of partial undos
+const undoIds = signal(new Set<Done['undo']>()); // also those of partial and failed undos
 
 export async function loadUndos(): Promise<void> {
   const found = await fetchNow<Done[]>(
     system('undos')
-      .filter({ state: 'successful', dry_run: false, into: null })
+      .filter({ dry_run: false, into: null })
       .pluck(
         'id',
+        'state',
         'queries',
         'undo',
         'requested_by',
@@ -40,7 +44,7 @@ export async function loadUndos(): Promise<void> {
       .orderBy(r.desc('finished')),
   );
   undoIds.value = new Set(found.map(one => one.undo));
-  done.value = found.filter(one => !isPartial(one));
+  done.value = found.filter(one => one.state === 'successful' && !isPartial(one));
 }
 
 /** Maps each undone query to its undo. An undo that was itself undone does not count. */

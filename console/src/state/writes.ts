@@ -3,7 +3,7 @@ import { count, plural } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
 
 /** The fields that large writes and the query history have in common. */
-export type WriteQuery = Omit<LargeWriteRow, 'times'> & Partial<LargeWriteRow>;
+export type WriteQuery = Omit<LargeWriteRow, 'times' | 'is_routine'>;
 
 /** The link to a query's undo page. It drops the viewed time. */
 export const urlOf = (query: string): string => `#/time/${encodeURIComponent(query)}`;
@@ -13,7 +13,8 @@ export const labelOf = (user: string): string => user || 'An unknown user';
 /** The number of existing rows that a query changed or deleted. */
 export const touchedRows = ({ changed, deleted }: WriteQuery): number => changed + deleted;
 
-export const isLoop = ({ queries = 1 }: WriteQuery): boolean => queries > 1;
+/** Whether each query wrote about one row, as an application's ordinary traffic does. */
+export const isLoop = (write: WriteQuery): boolean => 2 * write.queries > touchedRows(write);
 
 /** A short summary of row counts. */
 export function describeCounts({

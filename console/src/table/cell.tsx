@@ -1,8 +1,10 @@
 // Edits one field of a document in its grid cell.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { formatLine } from '../format';
-import { notify, notifyError } from '../components/controls';
+import { Message } from '../components/message';
+import { formatCompared } from '../format';
+import { type Action, useAction } from '../state/actions';
 import { ConcurrentChange, type DocumentRef, type Row, setField, valueOf, toCellText } from '../state/documents';
+import { notify } from '../state/toasts';
 
 export function CellEditor({
   docRef,
@@ -20,37 +22,29 @@ export function CellEditor({
   const [text, setText] = useState(toCellText(value));
   const [seen, setSeen] = useState(value);
   const [problem, setProblem] = useState<string>();
-  const isBusy = useRef(false);
+  const isLeft = useRef(false);
   const field = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.select(), []);
+  const { run } = useAction(failure => {
+    if (!(failure instanceof ConcurrentChange && failure.now)) return setProblem(failure.message);
+    const now = failure.now[name];
+    setSeen(now);
+    setProblem(`Someone else changed this to ${formatCompared(now, seen) || 'nothing'}. Press Enter to overwrite it.`);
+  }, 0);
   const leave = (): void => {
-    isBusy.current = true; // do not save on the blur that follows
+    isLeft.current = true; // do not save on the blur that follows
     onClose();
   };
-  const save = async (): Promise<void> => {
-    if (isBusy.current) return;
-    if (text === toCellText(value) && problem === undefined) {
-      onClose();
-      return;
-    }
-    isBusy.current = true;
-    try {
-      const next = valueOf(text, value);
-      const row = await setField(docRef, name, seen, next);
-      onSaved(row);
-      onClose();
-      notify(`Saved ${name}.`, 'Undo', () => {
-        setField(docRef, name, row[name], seen).then(onSaved, notifyError);
-      });
-    } catch (failure) {
-      if (failure instanceof ConcurrentChange && failure.now) {
-        setSeen(failure.now[name]);
-        setProblem(
-          `Someone else changed this to ${formatLine(failure.now[name]) || 'nothing'}. Press Enter to overwrite it.`,
-        );
-      } else setProblem((failure as Error).message);
-    }
-    isBusy.current = false;
+  const write: Action = async writer => {
+    const row = await setField(writer, docRef, name, seen, valueOf(text, value));
+    onSaved(row);
+    leave();
+    notify(`Saved ${name}.`, 'Undo', later => setField(later, docRef, name, row[name], seen).then(onSaved));
+  };
+  const save = (): void => {
+    if (isLeft.current) return;
+    if (text === toCellText(value) && problem === undefined) leave();
+    else void run(write);
   };
   return (
     <>
@@ -62,10 +56,10 @@ export function CellEditor({
         value={text}
         onInput={event => setText(event.currentTarget.value)}
         onBlur={() => {
-          if (problem === undefined) void save(); // after an error, the user must decide
+          if (problem === undefined) save(); // after an error, the user must decide
         }}
         onKeyDown={event => {
-          if (event.key === 'Enter') void save();
+          if (event.key === 'Enter') save();
           if (event.key === 'Escape') {
             if (text === toCellText(value)) leave();
             else if (problem === undefined) setProblem('Not saved. Press Enter to save.');
@@ -73,12 +67,12 @@ export function CellEditor({
         }}
       />
       {problem !== undefined && (
-        <p class="problem" role="alert">
-          {problem}{' '}
+        <div class="problem" role="alert" onClick={event => event.stopPropagation()}>
+          <Message text={problem} />
           <button class="link" onClick={leave}>
             Discard
           </button>
-        </p>
+        </div>
       )}
     </>
   );

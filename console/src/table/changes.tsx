@@ -1,7 +1,8 @@
 // The live changefeed of a table.
 import { useRef, useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { plural, formatTime } from '../format';
-import { Empty, Pill, ErrorMessage } from '../components/controls';
+import { Empty, Pill } from '../components/controls';
 import { Changes } from '../components/document';
 import { Drawer } from '../components/drawer';
 import { r } from '../reql/terms';
@@ -11,6 +12,8 @@ import { closeDocument, openDocument, opened } from '../state/open_document';
 interface Change {
   old_val: Record<string, unknown> | null;
   new_val: Record<string, unknown> | null;
+  /** In place of both values, if the server has skipped changes. */
+  error?: string;
   at: number;
   number: number;
 }
@@ -20,11 +23,13 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
   const [changes, setChanges] = useState<Change[]>([]);
   const [isPaused, setPaused] = useState(false);
   const total = useRef(0);
+  const [openings, setOpenings] = useState(0);
   const error = useFeed<Change>(
     () => r.db(db).table(table).changes(),
     `${db}.${table}`,
     !isPaused,
     found => {
+      if (!found.length) setOpenings(old => old + 1);
       const incoming = found.map(one => ({ ...one, at: Date.now(), number: (total.current += 1) }));
       setChanges(old => [...incoming.reverse(), ...old].slice(0, MAX_ENTRIES));
     },
@@ -36,6 +41,7 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
           {isPaused ? 'Paused (new changes are not listed)' : 'Live'}: {plural(total.current, 'change')} since you
           opened this page
           {total.current > MAX_ENTRIES ? `, the newest ${MAX_ENTRIES} are shown` : ''}
+          {openings > 1 && ', without those during pauses and lost connections'}
         </p>
         <button class="button" onClick={() => setPaused(!isPaused)}>
           {isPaused ? 'Resume' : 'Pause'}
@@ -48,6 +54,12 @@ export function Feed({ db, table, primaryKey }: { db: string; table: string; pri
         <div class="card grow" style={{ overflow: 'auto' }}>
           <ul class="list">
             {changes.map(change => {
+              if (change.error)
+                return (
+                  <li key={change.number} class="bad">
+                    {change.error}
+                  </li>
+                );
               const row = change.new_val ?? change.old_val!;
               return (
                 <li key={change.number} style={{ alignItems: 'start' }}>

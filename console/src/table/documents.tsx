@@ -1,8 +1,10 @@
 // The Documents tab of a table: filter, grid and insert dialog.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { count, plural } from '../format';
-import { Dialog, Empty, ErrorMessage } from '../components/controls';
+import { ErrorMessage } from '../components/message';
+import { count, formatTime, plural } from '../format';
+import { Dialog, Empty } from '../components/controls';
 import { DocumentEditor } from '../components/document_editor';
+import { endedJobs } from '../state/jobs';
 import { parseEdited } from '../state/syntax_error';
 import { Drawer } from '../components/drawer';
 import { ExportDialog } from '../components/export';
@@ -14,7 +16,7 @@ import { useQuery } from '../state/query';
 import { viewedTime, setParams, query } from '../state/route';
 import type { Permissions } from '../state/permissions';
 import type { TableName } from '../state/catalog';
-import { isLeaderless, write } from '../state/session';
+import { isLeaderless } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { ConditionRows } from './conditions';
@@ -52,14 +54,12 @@ export function Documents({
   known,
   primaryKey,
   permissions,
-  onChanged,
 }: {
   db: string;
   table: string;
   known: TableName;
   primaryKey: string;
   permissions: Permissions;
-  onChanged: () => void;
 }) {
   const fields = useRef(new Set<string>()).current;
   const {
@@ -105,9 +105,9 @@ export function Documents({
     if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
     return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
   };
-  const { rows, isStale, error, isLoading, put, ...stream } = useStream(
+  const { rows, readMs, isStale, error, isLoading, put, ...stream } = useStream(
     () => (sort === undefined ? selection() : sorted(selection(), primaryKey, filter).limit(limit)),
-    JSON.stringify([listKey, limit, viewedTime.value, isLeaderless.value, round]),
+    JSON.stringify([listKey, limit, viewedTime.value, isLeaderless.value, round, endedJobs.value]),
     sort === undefined ? {} : ANY_TABLE_SIZE,
   );
   const isAtLimit = sort !== undefined && stream.isOver && (isStale || rows.length === limit);
@@ -124,10 +124,7 @@ export function Documents({
     coversField(name) || !definitions.has(name) ? name : `${name}: ${definitions.get(name)}`;
   const sortedBy = column ?? (hasOrder && coversField(by.by) ? by.by : undefined);
   const [isDownloading, setDownloading] = useState(false);
-  const changed = (): void => {
-    setRound(old => old + 1);
-    onChanged();
-  };
+  const changed = (): void => setRound(old => old + 1);
   const keyOf = (row: unknown): unknown => (row as Row)[primaryKey];
   const isSame = (one: unknown, other: unknown): boolean => JSON.stringify(one) === JSON.stringify(other);
   const editing: Editing = {
@@ -174,7 +171,7 @@ export function Documents({
         <input
           type="search"
           aria-label={`Value of ${by.by}`}
-          placeholder={by.isIndex ? 'value, or from..to' : 'part of the value, or from..to'}
+          placeholder={by.isIndex ? 'value, "text" or from..to' : 'part of a value, or from..to'}
           value={value}
           onInput={event => setValue(event.currentTarget.value)}
         />
@@ -198,16 +195,19 @@ export function Documents({
           Condition
         </button>
         <span class="muted" role="status">
-          {isLoading
-            ? 'Reading …'
-            : isOver
-              ? plural(rows.length, 'document')
-              : requested === '' && !where && known.rows
-                ? `${count(rows.length)} read of ${count(known.rows)}`
-                : `the first ${count(rows.length)}`}
+          {error && !rows.length
+            ? ''
+            : isLoading
+              ? 'Reading …'
+              : isOver
+                ? plural(rows.length, 'document')
+                : requested === '' && !where && known.rows
+                  ? `${count(rows.length)} read of ${count(known.rows)}`
+                  : `the first ${count(rows.length)}`}
         </span>
         <div class="row wrap actions">
-          <button class="button" onClick={() => setRound(round + 1)}>
+          {readMs && !error && viewedTime.value === null && <span class="muted">as of {formatTime(readMs, true)}</span>}
+          <button class="button" onClick={changed}>
             Reload
           </button>
           <button class="button" disabled={error !== undefined} onClick={() => setDownloading(true)}>
@@ -276,10 +276,7 @@ export function Documents({
           isWide
           action="Insert"
           onClose={() => setDraft(undefined)}
-          onAction={async () => {
-            await write(source.insert(parseEdited(draft, true)));
-            changed();
-          }}
+          onAction={writer => writer.write(source.insert(parseEdited(draft, true))).finally(changed)}
         >
           <DocumentEditor text={draft} onChange={setDraft} />
           <p class="muted">

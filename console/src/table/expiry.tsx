@@ -1,12 +1,15 @@
 // The row expiry of a table, in its Settings tab.
 import { useState } from 'preact/hooks';
-import { Dialog, ErrorMessage, Field, Pill } from '../components/controls';
+import { ActionButton } from '../components/action';
+import { Dialog, Field, Pill } from '../components/controls';
+import { ErrorMessage } from '../components/message';
 import { plural } from '../format';
 import type { ExpiryConfig } from '../reql/rows';
 import { r } from '../reql/terms';
+import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
 import { query, setParams } from '../state/route';
-import { fetchNow, write } from '../state/session';
+import { fetchNow } from '../state/session';
 
 const MAX_COUNTED = 10_000;
 const EARLIEST_S = -1e10;
@@ -32,35 +35,28 @@ export function Expiry({
   table,
   indexes,
   expiry,
-  onChanged,
 }: {
   db: string;
   table: string;
   indexes: string[];
   expiry: ExpiryConfig | undefined;
-  onChanged: () => void;
 }) {
   const [index, setIndex] = useState(
     query.value.get('expiry') === 'resume' && expiry?.paused ? expiry.index : undefined,
   ); // while the dialog is open
-  const [failure, setFailure] = useState<Error>();
-  const save = async (next: ExpiryConfig | null): Promise<void> => {
-    await write(r.db(db).table(table).config().update({ expiry: next }));
-    onChanged();
-  };
-  const stop = (next: ExpiryConfig | null): void => {
-    setFailure(undefined);
-    save(next).catch(setFailure);
-  };
+  const save =
+    (next: ExpiryConfig | null): Action =>
+    writer =>
+      writer.write(r.db(db).table(table).config().update({ expiry: next }));
   return (
     <section class="card c12 stack expiry">
       <header class="row wrap apart">
         <h2>Row expiry {expiry && (expiry.paused ? <Pill>paused</Pill> : <Pill tone="good">running</Pill>)}</h2>
         <div class="row wrap">
           {expiry && !expiry.paused ? (
-            <button class="button" name="pause" onClick={() => stop({ ...expiry, paused: true })}>
+            <ActionButton name="pause" action={save({ ...expiry, paused: true })}>
               Pause
-            </button>
+            </ActionButton>
           ) : (
             <button
               class="button"
@@ -72,13 +68,12 @@ export function Expiry({
             </button>
           )}
           {expiry && (
-            <button class="button danger" name="remove" onClick={() => stop(null)}>
+            <ActionButton class="button danger" name="remove" action={save(null)}>
               Remove
-            </button>
+            </ActionButton>
           )}
         </div>
       </header>
-      <ErrorMessage error={failure} />
       {expiry ? (
         <p>
           Rows are deleted when their time in the index <code>{expiry.index}</code> has passed.
@@ -95,7 +90,7 @@ export function Expiry({
             setIndex(undefined);
             setParams({ expiry: null });
           }}
-          onAction={() => save({ index, paused: false })}
+          onAction={save({ index, paused: false })}
         >
           <Field label="Index of the expiry times">
             <select value={index} onChange={event => setIndex(event.currentTarget.value)}>

@@ -1,4 +1,5 @@
 // Builds the query of the Documents tab from a search on one index or field, and further conditions.
+import { isTime } from '../format';
 import { type Term, r } from '../reql/terms';
 import { parseDocument, parseTime } from '../state/document_text';
 
@@ -37,6 +38,8 @@ export interface Filter {
   conditions: Conditions;
 }
 
+const MAX_EPOCH_S = 1e13;
+
 export const needsValue = (operator: Operator): boolean => operator !== 'exists' && operator !== 'missing';
 
 /** Parses the conditions in the URL. Throws if they are malformed. */
@@ -69,10 +72,27 @@ function candidatesOf(text: string): unknown[] {
     : [value, text];
 }
 
-/** The bounds of from..to; undefined if the text is not a range. */
+/** The bounds of from..to. A text in quotes is no range, and neither is one such as docs/../a, which would be empty. */
 function rangeOf(text: string): [string, string] | undefined {
-  const found = /^(.*?)\.\.(.*)$/.exec(text);
-  return found ? [found[1]!, found[2]!] : undefined;
+  const [, from, to] = /^(.*?)\.\.(.*)$/.exec(text) ?? [];
+  if (from === undefined || to === undefined || valueOf(text) !== text || !(from || to)) return undefined;
+  const isReversed = to !== '' && [from, to].every(bound => valueOf(bound) === bound) && from > to;
+  return isReversed ? undefined : [from, to];
+}
+
+/** The last millisecond of a typed date: 2026-03-01 means that whole day, and 12:00 that whole minute. */
+function endOf(text: string): unknown {
+  const [, day, minute, second, fraction, zone = ''] = /^(.{10})(.\d\d:\d\d)?(:\d\d)?(\.\d+)?(.*)$/.exec(text) ?? [];
+  return parseTime(text)
+    ? parseTime(`${day}${minute ?? 'T23:59'}${second ?? ':59'}${fraction ?? '.999'}${zone}`)
+    : valueOf(text);
+}
+
+/** The lowest and the highest value of a type, since an index has the values of all types in one order. */
+function limitsOf(value: unknown): [unknown, unknown] {
+  if (typeof value === 'number') return [-Number.MAX_VALUE, Number.MAX_VALUE];
+  if (isTime(value)) return [r.epochTime(-MAX_EPOCH_S), r.epochTime(MAX_EPOCH_S)];
+  return typeof value === 'string' ? ['', r.maxval] : [r.minval, r.maxval]; // strings come last
 }
 
 /** Whether a search returns the documents in the order of its index. */
@@ -88,6 +108,24 @@ const contains = (value: Term, text: string): Term =>
 const compare = (value: Term, operator: Operator, other: unknown): Term =>
   value.typeOf().eq(r.expr(other).typeOf()).and(value[operator](other));
 
+/** Compares a value with a typed text. */
+function satisfies(value: Term, operator: Operator, text: string): Term {
+  if (operator === 'contains') {
+    const quoted = valueOf(text);
+    const hasText = value.typeOf().match('^(STRING|NUMBER|ARRAY|OBJECT)$');
+    return r.branch(hasText, contains(value, typeof quoted === 'string' ? quoted : text), satisfies(value, 'eq', text));
+  }
+  if (!parseTime(text))
+    return r.or(
+      ...(operator === 'eq' ? candidatesOf(text) : [valueOf(text)]).map(other => compare(value, operator, other)),
+    );
+  const asTime =
+    operator === 'eq'
+      ? compare(value, 'ge', valueOf(text)).and(value.le(endOf(text)))
+      : compare(value, operator, operator === 'le' || operator === 'gt' ? endOf(text) : valueOf(text));
+  return asTime.or(compare(value, operator, text).and(value.match('^\\d{4}-\\d\\d-\\d\\d')));
+}
+
 /** Matches no document that lacks the field, except with `missing` and `ne`. */
 function matches(row: Term, { field, operator, text }: Condition): Term {
   if (operator === 'missing') return matches(row, { field, operator: 'exists', text }).not();
@@ -95,32 +133,27 @@ function matches(row: Term, { field, operator, text }: Condition): Term {
   const value = field
     .split('.')
     .reduce((parent, name) => r.branch(parent.typeOf().eq('OBJECT'), parent, {})(name), row);
-  if (operator === 'exists') return value.typeOf().ne('').default(false);
-  if (operator === 'contains')
-    return r
-      .branch(value.typeOf().match('^(STRING|NUMBER|ARRAY|OBJECT)$'), contains(value, text), false)
-      .default(false);
-  const candidates = operator === 'eq' || parseTime(text) ? candidatesOf(text) : [valueOf(text)];
-  return r.or(...candidates.map(other => compare(value, operator, other))).default(false);
+  return (operator === 'exists' ? value.typeOf().ne('') : satisfies(value, operator, text)).default(false);
 }
 
 function searched(source: Term, primaryKey: string, { by, isIndex, text, sort, isDown }: Filter): Term {
   const index = isIndex ? by : primaryKey;
   const ordered = (rows: Term): Term =>
     sort === undefined ? rows.orderBy({ index: isDown ? r.desc(index) : index }) : rows;
-  const range = rangeOf(text);
   if (text === '') return ordered(source);
-  if (isIndex) {
-    if (!range) return source.getAll(...candidatesOf(text).filter(key => key !== null), { index });
-    const [low, high] = [range[0] ? valueOf(range[0]) : r.minval, range[1] ? valueOf(range[1]) : r.maxval];
-    return ordered(source.between(low, high, { index, rightBound: 'closed' }));
-  }
-  return ordered(source).filter((row: Term): Term => {
-    const value = row(by);
-    if (!range) return contains(value, text);
-    const [low, high] = range.map(valueOf);
-    return r.and(range[0] ? value.ge(low) : true, range[1] ? value.le(high) : true);
-  });
+  const range = rangeOf(text);
+  if (!isIndex)
+    return ordered(source).filter((row: Term): Term => {
+      if (!range) return satisfies(row(by), 'contains', text);
+      return r.and(!range[0] || satisfies(row(by), 'ge', range[0]), !range[1] || satisfies(row(by), 'le', range[1]));
+    });
+  const between = (from: string, to: string): Term => {
+    const [lowest, highest] = limitsOf(valueOf(from || to));
+    return source.between(from ? valueOf(from) : lowest, to ? endOf(to) : highest, { index, rightBound: 'closed' });
+  };
+  if (range) return ordered(between(...range));
+  if (parseTime(text)) return between(text, text).union(source.getAll(text, { index }));
+  return source.getAll(...candidatesOf(text).filter(key => key !== null), { index });
 }
 
 /** Sorts the result of `filtered`. Documents without the field come first, where an index would omit them. */

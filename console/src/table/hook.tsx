@@ -4,7 +4,6 @@ import type { FunctionField } from '../explore/code';
 import { Dialog } from '../components/controls';
 import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
-import { fetchNow } from '../state/session';
 
 const Code = lazy(() => import('../explore/code'));
 const EXAMPLE = `(context, before, after) =>
@@ -16,24 +15,10 @@ const EXAMPLE = `(context, before, after) =>
 /** Extracts the function from the server's description of a hook. */
 const bodyOf = (query: string): string => query.replace(/^setWriteHook\(/, '').replace(/\)$/, '');
 
-export function WriteHook({
-  db,
-  table,
-  query,
-  onChanged,
-}: {
-  db: string;
-  table: string;
-  query: string | undefined;
-  onChanged: () => void;
-}) {
+export function WriteHook({ db, table, query }: { db: string; table: string; query: string | undefined }) {
   const [dialog, setDialog] = useState<'write' | 'remove'>();
   const field = useRef<FunctionField>(null);
   const source: Term = r.db(db).table(table);
-  const set = async (hook: Term | null): Promise<void> => {
-    await fetchNow(source.setWriteHook(hook));
-    onChanged();
-  };
   return (
     <>
       <header class="row wrap apart">
@@ -60,7 +45,7 @@ export function WriteHook({
           isWide
           action="Save"
           onClose={() => setDialog(undefined)}
-          onAction={async () => set(await field.current!.read())}
+          onAction={async writer => writer.write(source.setWriteHook(await field.current!.read()))}
         >
           <p>
             The function gets the document <code>before</code> and <code>after</code> a write, or null. Its return value
@@ -75,7 +60,7 @@ export function WriteHook({
           isDestructive
           action="Remove"
           onClose={() => setDialog(undefined)}
-          onAction={() => set(null)}
+          onAction={writer => writer.write(source.setWriteHook(null))}
         >
           <p>Documents are then stored as they are written.</p>
         </Dialog>

@@ -1,13 +1,13 @@
 // The Indexes tab of a table: list, build progress, create and drop.
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import type { FunctionField } from '../explore/code';
-import { Choice, Dialog, Empty, Field, Meter, Pill, ErrorMessage } from '../components/controls';
+import { Choice, Dialog, Empty, Field, Meter, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
 import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';
-import { fetchNow, write } from '../state/session';
 import { type IndexStatus, definitionOf, loadIndexes } from './index_status';
 
 interface Draft {
@@ -21,21 +21,11 @@ interface Draft {
 
 const Code = lazy(() => import('../explore/code'));
 
-export function Indexes({
-  db,
-  table,
-  canChange,
-  onChanged,
-}: {
-  db: string;
-  table: string;
-  canChange: boolean;
-  onChanged: () => void;
-}) {
+export function Indexes({ db, table, canChange }: { db: string; table: string; canChange: boolean }) {
   const source = r.db(db).table(table);
   const isNow = viewedTime.value === null;
   const [isBuilding, setBuilding] = useState(false);
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal => loadIndexes(db, table, signal),
     [db, table, viewedTime.value],
     isNow ? (isBuilding ? 1 : 10) : 0,
@@ -45,10 +35,6 @@ export function Indexes({
   const written = useRef<FunctionField>(null);
   const [target, setTarget] = useState<string>();
   const [toggled, setToggled] = useState<IndexStatus>();
-  const changed = (): void => {
-    reload();
-    onChanged();
-  };
   return (
     <>
       <div class="row apart">
@@ -119,7 +105,7 @@ export function Indexes({
           action="Create"
           isReady={draft.name !== ''}
           onClose={() => setDraft(undefined)}
-          onAction={async () => {
+          onAction={async writer => {
             const fields = (draft.field || draft.name).split('.');
             const definition =
               draft.by === 'function'
@@ -128,9 +114,7 @@ export function Indexes({
                   ? []
                   : [(row: Term) => fields.reduce((part, name) => part(name), row)];
             const options = { multi: draft.multi, geo: draft.geo, ...(draft.unique && { unique: true }) };
-            await fetchNow(source.indexCreate(draft.name, ...definition, options));
-            setBuilding(true);
-            changed();
+            await writer.write(source.indexCreate(draft.name, ...definition, options));
           }}
         >
           <Field label="Name">
@@ -196,15 +180,14 @@ export function Indexes({
           title={toggled.unique ? `Allow duplicates in ${toggled.index}?` : `Make ${toggled.index} unique?`}
           action={toggled.unique ? 'Allow' : 'Make unique'}
           onClose={() => setToggled(undefined)}
-          onAction={async () => {
+          onAction={async writer => {
             const changes = (config: Term) => {
               const names = config('unique_indexes').default([]);
               return {
                 unique_indexes: toggled.unique ? names.setDifference([toggled.index]) : names.setInsert(toggled.index),
               };
             };
-            await write(source.config().update(changes));
-            changed();
+            await writer.write(source.config().update(changes));
           }}
         >
           <p>
@@ -220,9 +203,8 @@ export function Indexes({
           isDestructive
           action="Drop"
           onClose={() => setTarget(undefined)}
-          onAction={async () => {
-            await fetchNow(source.indexDrop(target));
-            changed();
+          onAction={async writer => {
+            await writer.write(source.indexDrop(target));
           }}
         >
           <p>Queries that use it will fail. No documents are lost. If it is unique or expires rows, that ends.</p>

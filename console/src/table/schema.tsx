@@ -1,13 +1,16 @@
 // Shows, edits and removes the JSON Schema of a table.
 import { useState } from 'preact/hooks';
-import { count, formatLine, plural } from '../format';
-import { Dialog, Message, notifyError } from '../components/controls';
+import { Message } from '../components/message';
+import { count, formatCompared, formatLine, plural } from '../format';
+import { Dialog } from '../components/controls';
 import { Drawer } from '../components/drawer';
 import { JsonArea } from '../components/json_area';
 import type { SchemaViolations, ViolatedRule } from '../reql/rows';
 import { r, system } from '../reql/terms';
-import { WriteRejected, fetchNow, write } from '../state/session';
+import { WriteRejected, type Writer } from '../state/actions';
+import { fetchNow } from '../state/session';
 import { parseEdited } from '../state/syntax_error';
+import { notifyError } from '../state/toasts';
 
 const EXAMPLE = '{"required": ["name"], "properties": {"name": {"type": "string"}}}';
 
@@ -25,7 +28,7 @@ function Rule({ rule, onOpen }: { rule: ViolatedRule; onOpen: (key: unknown) => 
             type="button"
             class="link mono truncate"
             key={JSON.stringify(key)}
-            title={formatLine(key)}
+            title={formatCompared(key, undefined)}
             onClick={() => onOpen(key)}
           >
             {formatLine(key)}
@@ -65,33 +68,21 @@ function Violations({ found, onOpen }: { found: SchemaViolations; onOpen: (key: 
   );
 }
 
-export function Schema({
-  db,
-  table,
-  schema,
-  onChanged,
-}: {
-  db: string;
-  table: string;
-  schema: string | undefined;
-  onChanged: () => void;
-}) {
+export function Schema({ db, table, schema }: { db: string; table: string; schema: string | undefined }) {
   const [draft, setDraft] = useState<string>();
   const [isRemoving, setRemoving] = useState(false);
   const text = JSON.stringify(JSON.parse(schema ?? EXAMPLE), null, 2);
-  const set = async (next: string | null): Promise<void> => {
-    await write(r.db(db).table(table).config().update({ schema: next }));
-    onChanged();
-  };
+  const set = (writer: Writer, next: string | null) =>
+    writer.write(r.db(db).table(table).config().update({ schema: next }));
   const [refused, setRefused] = useState<{ text: string; found: SchemaViolations }>();
   const [opened, setOpened] = useState<{ key: unknown }>();
   const check = (candidate: string): Promise<SchemaViolations> =>
     fetchNow(system('schema_violations').get([db, table, candidate]).without('id'));
-  const save = async (candidate: string): Promise<boolean> => {
+  const save = async (writer: Writer, candidate: string): Promise<boolean> => {
     setRefused(undefined);
     parseEdited(candidate, false);
     try {
-      await set(candidate);
+      await set(writer, candidate);
       return true;
     } catch (failure) {
       // If the rows are not the cause, the check fails too, and the refusal itself says why.
@@ -133,7 +124,7 @@ export function Schema({
             setDraft(undefined);
             setRefused(undefined);
           }}
-          onAction={() => save(draft)}
+          onAction={writer => save(writer, draft)}
         >
           <p>Saving checks all documents, and changes nothing if one does not match.</p>
           <JsonArea label="JSON Schema" text={draft} allowsLiterals={false} onChange={setDraft} />
@@ -149,7 +140,7 @@ export function Schema({
           isDestructive
           action="Remove"
           onClose={() => setRemoving(false)}
-          onAction={() => set(null)}
+          onAction={writer => set(writer, null)}
         >
           <p>The table then accepts any document.</p>
         </Dialog>

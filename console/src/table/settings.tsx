@@ -1,22 +1,25 @@
 // The Settings tab of a table: configuration, write hook and permissions.
 import { useState } from 'preact/hooks';
 import { GrantDialog, GrantTable, grants } from '../access/grants';
-import { Empty, Field, ErrorMessage, notify } from '../components/controls';
+import { Empty, Field } from '../components/controls';
 import { EraseDialog, canErase } from '../components/erase';
 import { Icon } from '../components/icons';
+import { ErrorMessage } from '../components/message';
 import type { PermissionRow, TableConfigRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
+import { useAction } from '../state/actions';
 import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { go, href } from '../state/route';
-import { fetchNow, isPermissionError, write } from '../state/session';
+import { fetchNow, isPermissionError } from '../state/session';
+import { notify } from '../state/toasts';
 import { Expiry } from './expiry';
 import { WriteHook } from './hook';
 import { Schema } from './schema';
 
 /** The table, database and global grants that apply to a table. */
 function Grants({ db, table }: { db: string; table: string }) {
-  const { value, error, reload } = useQuery(
+  const { value, error } = useQuery(
     signal =>
       fetchNow<{ users: string[]; grants: PermissionRow[] }>(
         r.expr({
@@ -65,32 +68,26 @@ function Grants({ db, table }: { db: string; table: string }) {
           given={value.grants}
           start={start}
           onClose={() => setStart(undefined)}
-          onDone={reload}
         />
       )}
     </section>
   );
 }
 
-export function Settings({ db, table, onChanged }: { db: string; table: string; onChanged: () => void }) {
+export function Settings({ db, table }: { db: string; table: string }) {
   const loaded = useQuery(signal => fetchNow<TableConfigRow>(r.db(db).table(table).config(), {}, signal), [db, table]);
   const [name, setName] = useState(table);
   const [failure, setFailure] = useState<Error>();
   const [isErasing, setErasing] = useState(false);
   const config = loaded.value;
-  const set = async (changes: Record<string, unknown>): Promise<void> => {
-    setFailure(undefined);
-    try {
-      await write(r.db(db).table(table).config().update(changes));
+  const { isBusy, run } = useAction(setFailure);
+  const set = (changes: Record<string, unknown>) =>
+    run(async writer => {
+      setFailure(undefined);
+      await writer.write(r.db(db).table(table).config().update(changes));
       notify('Saved.');
-      onChanged();
       if (changes.name) go(['data', db, String(changes.name), 'settings']);
-      else loaded.reload();
-    } catch (error) {
-      setFailure(error as Error);
-      loaded.reload(); // reset the fields to the stored values
-    }
-  };
+    });
   if (isPermissionError(loaded.error))
     return (
       <Empty title="You do not have permission to view these settings">
@@ -103,7 +100,7 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
     <div class="columns">
       <section class="card c6 stack">
         <h2>Table</h2>
-        <ErrorMessage error={failure} />
+        <ErrorMessage error={failure ?? loaded.error} />
         <form
           class="row"
           onSubmit={event => {
@@ -119,7 +116,7 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
               onInput={event => setName(event.currentTarget.value)}
             />
           </Field>
-          <button class="button" style={{ alignSelf: 'end' }} disabled={name === table}>
+          <button class="button" style={{ alignSelf: 'end' }} disabled={name === table} aria-disabled={isBusy}>
             Rename
           </button>
         </form>
@@ -131,7 +128,11 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
               : 'A write is acknowledged before it is on disk. A power failure can lose the latest writes.'
           }
         >
-          <select value={config.durability} onChange={event => void set({ durability: event.currentTarget.value })}>
+          <select
+            aria-disabled={isBusy}
+            value={config.durability}
+            onChange={event => void set({ durability: event.currentTarget.value })}
+          >
             <option>hard</option>
             <option>soft</option>
           </select>
@@ -160,21 +161,13 @@ export function Settings({ db, table, onChanged }: { db: string; table: string; 
             Drop this table
           </button>
         </div>
-        {isErasing && (
-          <EraseDialog
-            table={`${db}.${table}`}
-            onClose={isErased => {
-              setErasing(false);
-              if (isErased) onChanged();
-            }}
-          />
-        )}
+        {isErasing && <EraseDialog table={`${db}.${table}`} onClose={() => setErasing(false)} />}
       </section>
       <section class="card c6 stack">
-        <WriteHook db={db} table={table} query={config.write_hook?.query} onChanged={loaded.reload} />
+        <WriteHook db={db} table={table} query={config.write_hook?.query} />
       </section>
-      <Schema db={db} table={table} schema={config.schema} onChanged={loaded.reload} />
-      <Expiry db={db} table={table} indexes={config.indexes} expiry={config.expiry} onChanged={loaded.reload} />
+      <Schema db={db} table={table} schema={config.schema} />
+      <Expiry db={db} table={table} indexes={config.indexes} expiry={config.expiry} />
       <Grants db={db} table={table} />
     </div>
   );

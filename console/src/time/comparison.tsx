@@ -1,16 +1,17 @@
 // The differences between two points in time, by table, row and field.
 import { useEffect, useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { count, plural, formatTime } from '../format';
-import { Pill, ErrorMessage } from '../components/controls';
+import { Pill } from '../components/controls';
 import { Changes } from '../components/document';
 import { Drawer } from '../components/drawer';
 import { Gaps } from '../components/gaps';
 import { iso } from '../components/strip';
 import { SearchProgress, search } from '../components/log_search';
 import type { DiffReport, TableReport } from '../reql/rows';
-import { useQuery } from '../state/query';
-import { href } from '../state/route';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { closeDocument, openDocument, opened } from '../state/open_document';
+import { hrefNow } from '../state/route';
 import { shippedIndex } from '../state/server';
 
 const QUICK_MS = 2000;
@@ -22,26 +23,29 @@ function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
   const key = [
     `index:${diff.from.log_index}`,
     `index:${diff.to.log_index}`,
-    [name],
-    { rows: true, skip: page * ROWS, limit: ROWS },
+    { tables: [name], rows: true, skip: page * ROWS, limit: ROWS },
   ];
-  const { value, error, isLoading } = useQuery(signal => search<DiffReport>('differences', key, signal), key);
+  const { value, error, isLoading } = useQuery(
+    signal => search<DiffReport>('differences', key, signal),
+    key,
+    ON_REQUEST,
+  );
   const found = value?.tables[0];
   const total = table.inserted + table.deleted + table.changed;
   const [db = '', tableName = ''] = name.split('.');
   if (table.after === null)
     return (
       <p class="muted">
-        The table was dropped in between. <a href={href(['data'])}>Undrop it</a> to see its{' '}
+        The table was dropped in between. <a href={hrefNow(['data'])}>Undrop it</a> to see its{' '}
         {plural(table.deleted, 'row')}.
       </p>
     );
   return (
     <>
       <ErrorMessage error={error} />
-      <ul class="list" aria-busy={isLoading}>
+      <ul class="list compared" aria-busy={isLoading}>
         {found?.keys.map(one => (
-          <li key={JSON.stringify(one.key)} style={{ alignItems: 'start' }}>
+          <li key={JSON.stringify(one.key)}>
             <button class="link mono" onClick={() => openDocument({ db, table: tableName, key: one.key })}>
               {JSON.stringify(one.key)}
             </button>
@@ -72,11 +76,15 @@ function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
 
 export function Comparison({ from, to }: { from: number; to: number | null }) {
   const ends = [iso(from), to === null ? 'latest' : iso(to)];
-  const { value, error, isLoading, reload } = useQuery(async signal => {
-    const began = Date.now();
-    const report = await search<DiffReport>('differences', [...ends, [], { limit: 0 }], signal);
-    return { ...report, isQuick: Date.now() - began < QUICK_MS };
-  }, ends);
+  const { value, error, isLoading, reload } = useQuery(
+    async signal => {
+      const began = Date.now();
+      const report = await search<DiffReport>('differences', [...ends, { limit: 0 }], signal);
+      return { ...report, loadedMs: began, isQuick: Date.now() - began < QUICK_MS };
+    },
+    ends,
+    ON_REQUEST,
+  );
   // A quick comparison with the present is reloaded when more of the log has been archived.
   const hasMore = to === null && value !== undefined && shippedIndex.value > value.to.log_index;
   useEffect(() => {
@@ -85,25 +93,25 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
   const [open, setOpen] = useState<string>();
   return (
     <section class="card" aria-busy={isLoading}>
-      <header>
+      <header class="row wrap">
         <h2>What changed</h2>
-        <span class="muted">
-          {formatTime(from, true)} to {to === null ? 'now' : formatTime(to, true)}
+        <span class="muted grow">
+          {formatTime(from, true)} to {to === null && !value ? 'now' : formatTime(to ?? value!.loadedMs, true)}
         </span>
+        {(error || to === null) && (
+          <button class="button" disabled={isLoading} onClick={reload}>
+            Refresh
+          </button>
+        )}
       </header>
       <ErrorMessage error={error} />
       {isLoading && !value && <p class="muted">Comparing …</p>}
       <SearchProgress table="differences" />
-      {!isLoading && (error || (hasMore && !value.isQuick)) && (
-        <button class="button" onClick={reload}>
-          Refresh
-        </button>
-      )}
       <Gaps gaps={value?.not_in_step} />
       {value && !value.tables.length && <p>No table differs between these two times.</p>}
       {value && value.tables.length > 0 && (
         <div class="scroll">
-          <table class="plain">
+          <table class="plain stacks">
             <thead>
               <tr>
                 <th>Table</th>
@@ -118,7 +126,7 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
                   isOpen = open === name;
                 return [
                   <tr key={name}>
-                    <td>
+                    <td class="whole">
                       <button class="link" aria-expanded={isOpen} onClick={() => setOpen(isOpen ? undefined : name)}>
                         {isOpen ? '▾' : '▸'} {name}
                       </button>{' '}
@@ -126,13 +134,19 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
                       {!table.after && <Pill>dropped</Pill>}
                       {table.before && table.after && table.before !== table.after && <Pill>was {table.before}</Pill>}
                     </td>
-                    <td class="right">{count(table.inserted)}</td>
-                    <td class="right">{count(table.changed)}</td>
-                    <td class="right">{count(table.deleted)}</td>
+                    <td class="right" data-label="Inserted">
+                      {count(table.inserted)}
+                    </td>
+                    <td class="right" data-label="Changed">
+                      {count(table.changed)}
+                    </td>
+                    <td class="right" data-label="Deleted">
+                      {count(table.deleted)}
+                    </td>
                   </tr>,
                   isOpen && (
                     <tr key={`${name} rows`}>
-                      <td colSpan={4}>
+                      <td colSpan={4} class="whole">
                         <Rows diff={value} table={table} />
                       </td>
                     </tr>

@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { plural, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
-import { ROUTINE_TIMES } from '../state/activity';
+import { isActivityLoading } from '../state/activity';
 import { href } from '../state/route';
 import { isUndo, undoneQueries } from '../state/undos';
 import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
@@ -11,10 +11,9 @@ import { WRITES } from './writes';
 const SHOWN = 8;
 const RESERVED = 3; // places for queries, and as many for loops, so that neither kind hides the other
 
-/** The writes that fit the short list. Routine loops are ordinary traffic, so only undos come after them. */
+/** The writes that fit the short list. Only undos come after the routine ones. */
 function largestOf(writes: LargeWriteRow[]): LargeWriteRow[] {
-  const tierOf = (one: LargeWriteRow): number =>
-    isUndo(one.query) ? 2 : Number(isLoop(one) && one.times >= ROUTINE_TIMES);
+  const tierOf = (one: LargeWriteRow): number => (isUndo(one.query) ? 2 : Number(one.is_routine));
   const ranked = writes.toSorted((a, b) => tierOf(a) - tierOf(b) || touchedRows(b) - touchedRows(a));
   const reserved = [false, true].flatMap(kind =>
     ranked.filter(one => tierOf(one) === 0 && isLoop(one) === kind).slice(0, RESERVED),
@@ -32,7 +31,9 @@ export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
         <a href={href(['time', WRITES])}>Query history</a>
       </header>
       {writes.length === 0 ? (
-        <p class="muted">No query has changed or deleted 20 or more rows.</p>
+        <p class="muted">
+          {isActivityLoading.value ? 'Reading the log …' : 'No query has changed or deleted 20 or more rows.'}
+        </p>
       ) : (
         <ul class="list writes dated">
           {shown.map(write => (
@@ -43,8 +44,8 @@ export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
                   {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
                 </a>
                 {undoneQueries.value.has(write.query) && <span class="muted"> · undone</span>}
-                {(write.queries ?? 1) > 1 && <span class="muted"> · {plural(write.queries!, 'query', 'queries')}</span>}
-                {(write.times ?? 1) > 1 && <span class="muted"> · {plural(write.times!, 'time')} on that day</span>}
+                {write.queries > 1 && <span class="muted"> · {plural(write.queries, 'query', 'queries')}</span>}
+                {write.times > 1 && <span class="muted"> · {plural(write.times, 'time')} on that day</span>}
                 <code class="muted truncate">{write.text}</code>
               </div>
             </li>

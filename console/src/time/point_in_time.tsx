@@ -1,7 +1,8 @@
 // The tables at one point in time, with actions to browse, restore, branch or export them.
 import { useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
-import { ErrorMessage, Field } from '../components/controls';
+import { Field } from '../components/controls';
 import { ExportDialog } from '../components/export';
 import { Icon } from '../components/icons';
 import type { RestoreRequest } from '../components/restore';

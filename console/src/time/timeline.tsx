@@ -1,8 +1,10 @@
 // The zoomable timeline of the Time page.
 import { useEffect, useRef, useState } from 'preact/hooks';
+import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
 import { Strip } from '../components/strip';
-import { type Range, type Span, activityOf, span } from '../state/activity';
+import { type Range, activityOf, span } from '../state/activity';
+import { useQuery } from '../state/query';
 
 const MINUTE = 60_000,
   HOUR = 60 * MINUTE,
@@ -16,6 +18,7 @@ const WINDOWS: [string, number][] = [
   ['10 min', 10 * MINUTE],
   ['1 min', MINUTE],
 ];
+const ZOOMING_MS = 300; // until then, the coarse bars are shown
 const MIN_WIDTH_MS = MINUTE / 2;
 
 export function Timeline({
@@ -29,21 +32,17 @@ export function Timeline({
 }) {
   const all = span.value!;
   const [range, setRange] = useState<Range | null>(null);
-  const [detail, setDetail] = useState<Span | null>(null);
   const container = useRef<HTMLDivElement>(null);
   const { low, high } = range ?? all;
-  useEffect(() => {
-    if (range === null) {
-      setDetail(null);
-      return undefined;
-    }
-    const control = new AbortController();
-    const timer = setTimeout(() => activityOf(low, high, control.signal).then(setDetail, () => undefined), 300);
-    return () => {
-      clearTimeout(timer);
-      control.abort();
-    };
-  }, [range]);
+  const { value: detail, error } = useQuery(
+    async signal => {
+      if (range === null) return null;
+      await new Promise(done => setTimeout(done, ZOOMING_MS));
+      signal.throwIfAborted();
+      return activityOf(low, high, signal);
+    },
+    [range],
+  );
   const show = (start: number, width: number): void => {
     const first = Math.min(Math.max(start, all.low), all.high - width);
     setRange(width >= all.high - all.low ? null : { low: first, high: first + width });
@@ -66,7 +65,6 @@ export function Timeline({
   }, [low, high]);
   const size = high - low,
     isFine = size <= 2 * HOUR;
-  const isIn = detail !== null && detail.low <= low && detail.high >= high; // otherwise, show the coarse data meanwhile
   return (
     <section class="card timeline">
       <header>
@@ -103,9 +101,10 @@ export function Timeline({
           </button>
         </div>
       </header>
+      <ErrorMessage error={error} />
       <div class="time large" ref={container}>
         <Strip
-          span={range !== null && isIn ? detail : all}
+          span={detail ?? all}
           view={{ low, high }}
           chosen={chosen}
           until={until}

@@ -1,14 +1,19 @@
 // The undo page of a query or shape: what would change, the conflicts, and the button that runs the undo.
 import { useRef, useState } from 'preact/hooks';
+import { ActionButton } from '../components/action';
+import { JobView, useJobAt } from '../components/jobs';
+import { ErrorMessage, Message } from '../components/message';
+import { Omissions } from '../components/outcomes';
 import { plural, msOf, formatTime } from '../format';
-import { Field, Meter, ErrorMessage } from '../components/controls';
+import { Field, Meter } from '../components/controls';
 import { download } from '../components/download';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
-import { Progress, startJob, waitForJob, previewJob } from '../components/jobs';
 import type { UndoJob } from '../reql/rows';
+import type { Action } from '../state/actions';
 import { openBranch } from '../state/branch';
-import { useQuery } from '../state/query';
+import { dismiss, previewJob } from '../state/jobs';
+import { ON_REQUEST, useQuery } from '../state/query';
 import { href } from '../state/route';
 import { closeDocument, opened } from '../state/open_document';
 import { conflictLines, loadUndos, sumOf, undoneQueries } from '../state/undos';
@@ -47,7 +52,7 @@ function omissionsOf(job: UndoJob): string[] {
     ...(restore
       ? [
           `Nobody has written to ${restore.table} since, so a restore gives the same rows much faster: ` +
-            `rewinddb restore --to ${restore.to} --table ${restore.table} --replace`,
+            `\`rewinddb restore --to ${restore.to} --table ${restore.table} --replace\``,
         ]
       : []),
     ...job.warnings,
@@ -82,9 +87,9 @@ async function previewUndo(
 export function UndoPage({ name }: { name: string }) {
   const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
   const [progress, setProgress] = useState<UndoJob>();
-  const [job, setJob] = useState<string>();
-  const [done, setDone] = useState<UndoJob>();
-  const [failure, setFailure] = useState<Error>();
+  const place = `undo ${name}`;
+  const job = useJobAt(place);
+  const done = job?.end && (job.job as UndoJob | undefined);
   const [atomic, setAtomic] = useState<boolean | null>(null);
   const queries = name.split(',');
   const [selected, setSelected] = useState(EVERYTHING);
@@ -97,42 +102,26 @@ export function UndoPage({ name }: { name: string }) {
   const selection = { queries, ...narrowing, ...(atomic !== null && { atomic }) };
   const request = { ...selection, ...choices };
   const { value, error, isLoading, reload } = useQuery(
-    async signal => narrowing && previewUndo(request, signal, setProgress),
-    [request, narrowing],
+    async signal => (job ? undefined : narrowing && previewUndo(request, signal, setProgress)),
+    [request, narrowing, job?.id],
+    ON_REQUEST,
   );
   const unresolved = useRef<ConflictList>(undefined);
   if (value) unresolved.current = withChosen(value, unresolved.current, choices);
-  useQuery(loadUndos, [done?.id]);
+  useQuery(loadUndos, []);
   const outcome = done ?? value;
   const earlier = queries.every(one => undoneQueries.value.has(one)) && undoneQueries.value.get(queries[0]!);
   const known = useRef<UndoJob>(undefined); // keeps the heading in place while the preview is renewed
-  const plan = (known.current = value ?? (progress?.taken_back.length ? progress : known.current));
+  const plan = (known.current =
+    value ?? [job?.job as UndoJob | undefined, progress].find(one => one?.taken_back.length) ?? known.current);
   const found = plan?.taken_back[0];
   const undone = plan?.taken_back ?? [];
   const total = value ? value.changed + value.inserted + value.deleted : 0;
-  const runUndo = async (previewed: Record<string, unknown>): Promise<void> => {
-    setFailure(undefined);
-    try {
-      setJob(await startJob('undos', previewed));
-    } catch (problem) {
-      setFailure(problem as Error);
-    }
+  const onExport: Action = async writer => {
+    const row = { ...(done ? request : selection), dry_run: true, keep_conflicts: true };
+    const { id } = await writer.finish({ table: 'undos', title: 'List of conflicts', row });
+    download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
   };
-  const exportConflicts = async (): Promise<void> => {
-    setFailure(undefined);
-    try {
-      const id = await startJob('undos', {
-        ...(done ? request : selection),
-        dry_run: true,
-        keep_conflicts: true,
-      });
-      await waitForJob('undos', id);
-      download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
-    } catch (problem) {
-      setFailure(problem as Error);
-    }
-  };
-  const onExport = (): void => void exportConflicts();
   return (
     <div class="page">
       <header class="stack tight">
@@ -164,7 +153,7 @@ export function UndoPage({ name }: { name: string }) {
           </pre>
         )}
       </header>
-      {earlier && !done && (
+      {earlier && !job && (
         <p class="note">
           <Icon name="check" />
           <span class="grow">
@@ -175,20 +164,25 @@ export function UndoPage({ name }: { name: string }) {
       )}
       {outcome &&
         omissionsOf(outcome).map(warning => (
-          <p class="note" key={warning}>
-            {warning}
-          </p>
+          <div class="note" key={warning}>
+            <Message text={warning} />
+          </div>
         ))}
-      <ErrorMessage error={error ?? failure} />
+      {value && <Omissions job={value} />}
+      <ErrorMessage error={error} />
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
           {value && !isLoading ? (
             <>
               <p class="grow">{describeUndo(value)}</p>
-              <button class="button main" disabled={!total} onClick={() => void runUndo(value.request)}>
+              <ActionButton
+                class="button main"
+                disabled={!total}
+                action={writer => writer.start({ table: 'undos', title: 'Undo', row: value.request, place })}
+              >
                 <Icon name="undo" size={16} />
                 {total ? `Undo ${plural(total, 'row')}` : 'Undo'}
-              </button>
+              </ActionButton>
             </>
           ) : error || !narrowing ? (
             <p class="muted">{error ? 'There is no preview.' : 'Select something to undo.'}</p>
@@ -201,20 +195,14 @@ export function UndoPage({ name }: { name: string }) {
           )}
         </section>
       ) : (
-        <section class="card">
-          <Progress<UndoJob>
-            table="undos"
-            id={job}
-            onDone={received => {
-              setDone(received);
-              reload();
-            }}
-          />
-          {done && (
-            <p style={{ marginTop: '12px' }}>
-              Done: {plural(done.changed + done.inserted + done.deleted, 'row')} reverted.{' '}
-              {done.undo && <a href={urlOf(done.undo)}>View or reverse the undo</a>}
-            </p>
+        <section class="card stack tight">
+          <JobView of={job} />
+          {job.end && job.end !== 'successful' && (
+            <div>
+              <button class="button" onClick={() => dismiss(job.id)}>
+                Preview the rest
+              </button>
+            </div>
           )}
         </section>
       )}

@@ -1,6 +1,8 @@
 // The conflicts of an undo, and the choice to revert them anyway.
-import { formatLine, plural } from '../format';
+import { ActionButton } from '../components/action';
+import { formatCompared, plural } from '../format';
 import type { FieldSample, UndoJob } from '../reql/rows';
+import type { Action } from '../state/actions';
 import { sumOf } from '../state/undos';
 import { isFieldName } from './undo_fields';
 import { RowLink } from './undo_rows';
@@ -36,8 +38,8 @@ function describeConflict({ table, field, before, after, now, holder }: FieldSam
   }
   return (
     <>
-      was {formatLine(before) || 'missing'}, the query set it to {formatLine(after) || 'nothing'}, now it is{' '}
-      <strong>{formatLine(now) || 'missing'}</strong>
+      was {formatCompared(before, after) || 'missing'}, the query set it to {formatCompared(after, before) || 'nothing'}
+      , now it is <strong>{formatCompared(now, undefined) || 'missing'}</strong>
       {JSON.stringify(after) === JSON.stringify(now) && ' again, after other changes'}
     </>
   );
@@ -66,7 +68,7 @@ export function Conflicts({
   remaining?: UndoJob | undefined;
   choices: Choices;
   onChoose?: (choices: Choices) => void;
-  onExport: () => void;
+  onExport: Action;
 }) {
   const fields = Object.keys(plan.in_conflict).sort();
   const outcomeOf = (field: string): string => {
@@ -101,9 +103,9 @@ export function Conflicts({
       <header>
         <h2>Conflicts</h2>
         {sumOf(plan.in_conflict) > 0 && (
-          <button class="link" onClick={onExport}>
+          <ActionButton class="link" action={onExport}>
             Download all conflicts
-          </button>
+          </ActionButton>
         )}
       </header>
       <p class="muted">These values were changed again after the query, or would violate a constraint.</p>

@@ -1,6 +1,7 @@
 // The query history: recent write queries with their users, each linked to its undo page.
+import { ErrorMessage } from '../components/message';
 import { plural, msOf, formatTime } from '../format';
-import { Empty, ErrorMessage } from '../components/controls';
+import { Empty } from '../components/controls';
 import { SearchProgress, search } from '../components/log_search';
 import type { WriteRow, WritesReport } from '../reql/rows';
 import { openBranch } from '../state/branch';
@@ -23,17 +24,6 @@ const SPANS = [
 ] as const;
 
 const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
-
-/** A leader before version 0.6 cannot fold the list. */
-async function loadWrites(since: string, options: object, signal: AbortSignal): Promise<WritesReport> {
-  const load = (given: object) => search<WritesReport>('writes', [since, 'latest', given], signal);
-  try {
-    return await load({ ...options, fold: true });
-  } catch (error) {
-    if (!(error as Error).message.includes('has no field `fold`')) throw error;
-    return load(options);
-  }
-}
 
 function describeChange({ change, what, name }: WriteRow['changes'][number]): string {
   if (OF_TABLE.has(what)) return `${change} the ${what} of ${name}`;
@@ -88,10 +78,14 @@ export function WritesPage() {
   useQuery(loadUndos, []);
   const options = {
     limit: SHOWN,
+    fold: true,
     ...(user ? { user } : {}),
     ...(tables ? { tables: listOf(tables) } : {}),
   };
-  const { value, error, isLoading, reload } = useQuery(signal => loadWrites(since, options, signal), [since, options]);
+  const { value, error, isLoading, reload } = useQuery(
+    signal => search<WritesReport>('writes', [since, 'latest', options], signal),
+    [since, options],
+  );
   return (
     <div class="page">
       <header class="stack tight">

@@ -94,6 +94,7 @@ def test_single_version_is_reverted_by_the_rules_of_undo(conn, people, page):
 def test_user_undoes_own_query_only(server, conn, people, page):
     SYSTEM.table("users").insert({"id": "eve", "password": "right"}).run(conn)
     r.db("test").grant("eve", {"read": True, "write": True}).run(conn)
+    people.insert({"id": 100}).run(conn)
     with r.connect(port=server.port, user="eve", password="right") as eve:
         people.get_all(1, 2, 3).update({"age": 0}).run(eve)
     browser = page("login")
@@ -101,7 +102,7 @@ def test_user_undoes_own_query_only(server, conn, people, page):
     browser.fill("[name=password]", "right")
     browser.click("form .main")
     browser.click("nav a[title=Time]")
-    browser.until(".writes", "admin inserted 30 rows")
+    browser.until(".writes", "admin inserted 1 row")
     assert browser.js("return [...document.querySelectorAll('.writes a')].map(a => a.innerText)") == [
         "eve changed 3 rows of test.people"
     ]

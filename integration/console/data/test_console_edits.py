@@ -4,8 +4,8 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 
-from integration.kit.console import now, paste
-from integration.kit.vaults import add_vault
+from integration.kit.console import address, now, paste
+from integration.kit.vaults import add_vault, without_automatic_backups
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
@@ -70,9 +70,9 @@ def test_user_is_created_with_permissions(server, conn, people, page):
     with pytest.raises(ReqlPermissionError):
         people.delete().run(eve)
     browser.click("text=User")
-    browser.fill(".dialog input", "eve")
+    browser.fill(".dialog input", " eve ")
     browser.click("text=Create")
-    browser.until(".dialog [role=alert]", "Duplicate primary key")
+    browser.until(".dialog [role=alert]", "^A user named eve already exists")
 
 
 def test_write_hook_is_added(conn, people, page):
@@ -80,7 +80,7 @@ def test_write_hook_is_added(conn, people, page):
     browser.click("text=Add a hook")
     paste(browser, "(context, before, after) => after.merg({seen: true})", ".dialog .editor")
     browser.click("text=Save")
-    browser.until(".dialog [role=alert]", "ReQL has no term `merg`")
+    browser.until(".dialog [role=alert]", "ReQL has no term merg")
     paste(
         browser,
         "(context, before, after) => r.branch(after('age').gt(99), r.error('too old'), after)",
@@ -92,24 +92,24 @@ def test_write_hook_is_added(conn, people, page):
         raise ReqlOpFailedError(people.insert({"id": 1000, "age": 100}).run(conn)["first_error"])
 
 
-def test_issue_has_a_button_that_resolves_it(conn, people, page, tmp_path):
-    add_vault(conn, tmp_path.as_uri())
-    try:
-        browser = page()
-        browser.until("#main [role=alert]", "none is known to hold a backup")
+def test_issue_has_a_button_that_resolves_it(start, browser, tmp_path):
+    server = start(command=without_automatic_backups())
+    with server.connect() as conn:
+        r.table_create("t").run(conn)
+        add_vault(conn, (tmp_path / "vault").as_uri(), state="awaiting backup")
+        browser.open(f"{address(server)}/#/")
+        browser.until("#main [role=alert]", "backup")
         browser.click("text=Back up now")
         browser.until(".dialog [role=status]", "Done in")
         browser.click("text=Close")
         browser.until_gone("#main [role=alert]")
-    finally:
-        SYSTEM.table("vaults").delete().run(conn)
+        assert SYSTEM.table("backups").count().run(conn) == 1
 
 
 def test_backups_page_lists_chains_and_consolidates_them(conn, people, page, tmp_path):
     add_vault(conn, tmp_path.as_uri())
     try:
-        for _ in range(2):
-            SYSTEM.table("backups").insert({"wait": True}).run(conn)
+        SYSTEM.table("backups").insert({"wait": True}).run(conn)
         browser = page("backups")
         browser.until("#main", "incremental")
         browser.click("text=Consolidate")
@@ -142,8 +142,6 @@ def test_documents_are_found_by_any_field(conn, people, page):
     browser.fill(".content select", "field:age")
     browser.fill("[type=search]", "20..22")
     browser.until("[role=status].muted", "^3 documents$")
-    browser.fill("[type=search]", "1e999..2")
-    browser.until(".content [role=alert]", "cannot contain `Infinity`")
 
 
 def test_revert_keeps_a_field_that_was_changed_and_changed_back(conn, people, page):

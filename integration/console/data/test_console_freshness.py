@@ -1,11 +1,12 @@
 """The console never shows stale data, or the result of a superseded request."""
 
+import time
 from contextlib import suppress
 
 import pytest
 from rethinkdb import r
 
-from integration.kit.console import now
+from integration.kit.console import capture, now
 from integration.kit.vaults import add_vault, done, shipped
 from integration.kit.waiting import wait_until
 
@@ -69,20 +70,28 @@ def test_restore_preview_matches_the_selection(conn, people, vault, page):
     assert (people.count().run(conn), r.table("pets").count().run(conn)) == (20, 5)
 
 
-def test_recreated_table_is_not_listed_as_dropped(conn, people, vault, page):
+def test_dropped_table_is_offered_at_once_even_if_its_name_is_taken(conn, people, vault, page):
     r.table_create("gone").run(conn)
-    for name in ("people", "gone"):
-        r.table_drop(name).run(conn)
-    r.table_create("people").run(conn)
-    browser = page("time")
-    browser.until("text=Dropped tables")
-    shown = browser.until("#main .list", "test.gone")
-    assert "people" not in shown
-    browser.js(WATCH, ".tables")
+    browser = page("overview")
+    browser.until(".strip")
+    for query in (r.table_drop("people"), r.table_drop("gone"), r.table_create("people")):
+        query.run(conn)
+    began_s = time.monotonic()
+    browser.until("#main", r"table dropped\s+test.gone")
+    assert time.monotonic() - began_s < 5
+    browser.click("nav a[title=Time]")
+    browser.until("#main", r"Dropped tables\s+test.gone.*\n?.*\s+Undrop\n[\s\S]*test.people")
+    capture(browser, "dropped-on-time")
     browser.click("nav a[title=Data]")
     browser.until(".tables .gone", "test.gone")
-    dropped = [text.partition("Dropped")[2] for [text] in browser.js("return seen") if text]
-    assert [text for text in dropped if "people" in text] == []
+    capture(browser, "dropped-on-data")
+    browser.click(".tables .gone:nth-child(2) button")
+    browser.until(".dialog [aria-live]", "to insert: 30")
+    capture(browser, "undrop-taken")
+    browser.click(".dialog footer .main")
+    browser.click(".dialog a")
+    browser.until(".grid", "P3")
+    assert (r.table("people_restored").count().run(conn), people.count().run(conn)) == (30, 0)
 
 
 def test_open_document_is_updated_live(conn, people, page):

@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it ne
 
 DUPLICATE = "t.insert({id: 0})"
 RUN_TO_THE_END = """
-const button = () => document.querySelector('.explore .button.main');
+const button = () => document.querySelector('.explore .button.main:not([aria-disabled=true])');
 button().click();
 do {
   await new Promise(done => setTimeout(done, 10));
@@ -99,7 +99,7 @@ STOPPED = {
 def test_mistakes_stop_the_script_before_its_next_write(conn, table, page):
     browser = page("explore")
     for text, message in STOPPED.items():
-        assert message in error_of(browser, f"{text};\nt.delete()"), text
+        assert message.replace("`", "") in error_of(browser, f"{text};\nt.delete()"), text
         assert table.order_by("id").run(conn) == ROWS, text
     capture(browser, "failed-write")
 
@@ -118,25 +118,37 @@ PASTED = {
     "[null, t.count()].filter(x => x)": [4],
     "const unused = () => missing; t.count()": 4,
     "const w = t.get(50).delete()('skipped'), f = () => w; f(); f()": 1,
-    "const wipe = t.delete(), other = t.get(50).delete()('skipped'); other": 1,
     "let n; t.count().run(conn, (error, count) => { n = count }); r.expr(n + 1)": 5,
     "t('n').run(conn, (e, rows) => rows.toArray((e, all) => r.sum(all).run(conn, callback)))": 18,
     "t.count().run(conn, twice); function twice(error, n) { r.expr(n * 2).run(conn) }": 8,
     "const name = 'n'; t.max(name)(name).run(conn, (error, n) => response.json({name, n}))": 9,
-    "const apply = q => true ? q : q.run(conn); [0, 3].map(key => apply(t.get(key).delete())); t.count()": 4,
-    "async function apply(q) { if (true) return q; await q }; await apply(t.delete()); t.count()": 4,
-    "const wipe = t.delete(); t.count()": 4,
-    "const steps = {up: t.count(), down: t.delete()}; steps.up": 4,
 }
 
 
-def test_pasted_queries_run_and_skipped_writes_are_reported(conn, table, page):
+UNSENT = [
+    "const apply = q => true ? q : q.run(conn); [0, 3].map(key => apply(t.get(key).delete())); t.count()",
+    "async function apply(q) { if (true) return q; await q }; await apply(t.delete()); t.count()",
+    "const wipe = t.delete(); t.count()",
+    "const steps = {up: t.count(), down: t.delete()}; steps.up",
+    "const wipe = t.delete(), other = t.get(0).delete(); other",
+    "const wipe = t.delete(); if (await t.isEmpty()) await wipe; t.count()",
+]
+
+
+def test_write_that_is_built_and_never_sent_is_an_error(conn, table, page):
+    browser = page("explore")
+    for text in UNSENT:
+        assert re.search("line 2 was built and never sent|would not run", error_of(browser, text)), text
+    capture(browser, "unsent-write")
+    assert table.order_by("id").run(conn) == ROWS
+
+
+def test_pasted_queries_run(conn, table, page):
     browser = page("explore")
     for text, expected in PASTED.items():
         assert error_of(browser, text) == "", text
         browser.click("text=JSON")
         assert json.loads(browser.until(".results pre")) == expected, text
-    assert browser.text(".output").strip() == "Warning: 1 write did not run (line 2)."
     assert table.order_by("id").run(conn) == ROWS
 
 

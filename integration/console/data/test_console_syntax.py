@@ -80,7 +80,7 @@ def test_ambiguous_queries_are_refused_before_anything_is_written(conn, orders, 
         run(browser, "r.error('next')")
         browser.until("[role=alert]", "^next$")
         run(browser, f'r.table("orders").{text}')
-        browser.until("[role=alert]", shown)
+        browser.until("[role=alert]", shown.replace("`", "`?"))
     assert orders.count().run(conn) == len(ORDERS)
 
 

@@ -90,7 +90,7 @@ def test_dropped_database_is_not_replaced_by_another(conn, counts, page):
     browser = page("explore")
     browser.until("[aria-label='Missing database']", "staging, which no longer exists")
     run_again(browser)
-    browser.until("[role=alert]", "`staging` does not exist")
+    browser.until("[role=alert]", "staging does not exist")
     capture(browser, "missing-database")
     run(browser, "r.dbCreate('staging'); r.tableCreate('users')")
     browser.until_gone("[aria-label='Missing database']")

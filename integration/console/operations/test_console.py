@@ -29,7 +29,7 @@ def vault(conn, tmp_path):
 def test_stored_html_is_rendered_as_text(conn, people, page):
     people.insert({"id": EVIL, "name": EVIL}).run(conn)
     browser = page("data/test/people")
-    browser.until(".grid", "Jo")
+    browser.until(".grid", "P0")
     browser.fill("[type=search]", EVIL)
     browser.until("[role=status]", "^1 document$")
     assert EVIL in browser.text(".grid")
@@ -97,7 +97,7 @@ def test_document_version_is_restored(conn, people, vault, page):
 def test_dropped_table_is_undropped(conn, people, vault, page):
     browser = page("data/test/people/settings")
     browser.click("text=Drop this table")
-    browser.until(".dialog", "30 documents are deleted")
+    browser.until(".dialog", "30 documents will be deleted")
     assert browser.js("return find('.dialog .danger').disabled")
     browser.fill(".dialog input", "people")
     browser.click(".dialog .danger")
@@ -105,7 +105,7 @@ def test_dropped_table_is_undropped(conn, people, vault, page):
     assert r.table_list().run(conn) == []
     browser.until(".tables .gone", "test.people")
     browser.click(".tables .gone button")
-    browser.until("text=test.people was restored.")
+    browser.until(".dialog", "1 table restored")
     assert people.count().run(conn) == 30
 
 
@@ -183,7 +183,7 @@ def test_explorer_shows_results_and_marks_errors(conn, people, page):
     browser.until("[role=alert]", r"write \.and")
     assert browser.text(".results [role=status]").startswith("30 rows")  # the previous result stays
     run(browser, "r.table('people').get(1)('gone')")
-    browser.until("[role=alert]", "No attribute `gone`")
+    browser.until("[role=alert]", "No attribute gone")
     marked = "return find('.editor').shadowRoot.querySelector('.cm-lintRange').textContent"
     assert browser.js(marked) == "r.table('people').get(1)('gone')"
     run(browser, "r.range(100000).map(n => r.expr({id: n, x: 'some text'})).coerceTo('array')")
@@ -264,7 +264,7 @@ def test_invalid_queries_are_reported(conn, page):
     browser = page("explore")
     for text, shown in WRONG.items():
         run(browser, text)
-        browser.until("[role=alert]", shown)
+        browser.until("[role=alert]", shown.replace("`", ""))
 
 
 def test_first_vault_is_added_and_drilled(start, tmp_path, browser):
@@ -280,9 +280,9 @@ def test_first_vault_is_added_and_drilled(start, tmp_path, browser):
     browser.click("text=Close")
     browser.until(".cards .good", "")
     browser.click("text=Run a drill now")
-    browser.until(".dialog [role=status]", "Done in")
+    browser.until(".dialog [role=status]", "The drill passed")
     browser.open(f"{address(server)}/#/")
-    browser.until(".headline", "same disk.*Recovery was tested and took")
+    browser.until(".headline", "same disk.*Recovery was tested .* and took")
 
 
 def test_first_page_is_small_and_idle_console_polls_rarely(conn, people, vault, page):
@@ -319,4 +319,4 @@ def test_cluster_grows_by_invitation_and_shows_fault_tolerance(start, tmp_path, 
     browser.until("#main [role=alert]", "No quorum")
     browser.until(".top .bad", "issue")
     browser.open(f"{address(servers[0])}/#/")
-    browser.until("#main [role=alert]", "not up-to-date reads or writes|majority")
+    browser.until("#main [role=alert]", "majority")

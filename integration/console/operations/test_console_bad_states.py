@@ -181,3 +181,4 @@ def test_card_that_cannot_be_shown_leaves_the_page_working_and_recovers(conn, pe
     browser.js("window.isBroken = false; document.dispatchEvent(new Event('visibilitychange'))")
     browser.until("#main", "Connections")
     assert not browser.exists(".crashed")
+    assert all("time_started" in line for line in browser.take_uncaught())

@@ -62,7 +62,7 @@ def test_duplicate_branch_name_is_reported(conn, people, page):
     try:
         browser.fill(".dialog input", "staging")
         browser.click("text=Create")
-        browser.until(".dialog [role=alert]", "staging")
+        browser.until(".dialog [role=alert]", "^A branch named staging already exists")
     finally:
         BRANCHES.delete().run(conn)
 

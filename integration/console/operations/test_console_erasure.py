@@ -38,7 +38,7 @@ def test_rows_are_erased_after_a_preview_and_a_confirmation(conn, people, page):
     browser.fill("[name=confirm]", "test.people")
     browser.until(f"{ERASE}:enabled")
     browser.click(ERASE)
-    browser.until(".dialog h1", "^Erased")
+    browser.until(".dialog [role=status]", "Erased 2 of 3 keys")
     assert [versions(conn, key) for key in (1, 2, 3)] == [0, 0, 1]
 
     browser = page("data/test/people?doc=4")
@@ -54,7 +54,6 @@ def test_rows_are_erased_after_a_preview_and_a_confirmation(conn, people, page):
     browser.until(f"{ERASE}:enabled")
     browser.click(ERASE)
     browser.until(".dialog", "The bytes are removed")
-    browser.click(".dialog footer .button")
-    browser.until_gone(".drawer")
+    assert not browser.exists(".drawer")
     assert r.expr([people.get(4), people.count()]).run(conn) == [None, 27]
     assert browser.errors() == []

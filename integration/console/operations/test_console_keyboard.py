@@ -60,6 +60,7 @@ def test_search_finds_the_recovery_tasks(people, page):  # noqa: F811
         ("history", "Query history"),
         ("restore", "Time"),
         ("backup", "Backups"),
+        ("compare", "Time"),
     ):
         browser = page("users")
         browser.press(CONTROL, "k")

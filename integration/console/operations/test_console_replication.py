@@ -20,6 +20,8 @@ def test_replication_is_started_and_stopped(source, there, conn, page):
     browser.click("text=Replicate")
     browser.until("#main [role=status]", "^1 table in sync$")
     assert SHOP.table("orders").count().run(conn) == 50
+    browser.click("text=Compare all rows")
+    browser.until("#main", "no difference")
     browser.click("text=Stop replication")
     browser.click("text=Stop")
     browser.until("text=Replicate a RethinkDB")

@@ -214,4 +214,4 @@ def test_user_sees_versions_unless_history_is_denied(shop, browser):
     assert "Revert this change" not in browser.until(".versions", "changed by admin")
     notes.grant("app", {"history": False}).run(conn)
     open_at(browser, server, document)
-    browser.until("[aria-label=Versions]", "`history` permission")
+    browser.until("[aria-label=Versions]", "history permission")

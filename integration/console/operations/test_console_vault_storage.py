@@ -31,12 +31,7 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
     r.table("items").insert({}).run(conn)
     assert "There is no vault" in status()
     add_vault(conn, (tmp_path / "vault").as_uri())
-    done(conn, databases=["test"])
-    show("overview", ".headline", "only a part")
-    browser.until(".coverage", r"Only the database test, since .*\s+Undo\s+Writes since .* can be undone")
-    capture(browser, "partial-backup")
-    done(conn)
-    show("overview", ".coverage", "All databases, since")
+    show("overview", ".coverage", r"All databases, since .*\s+Undo\s+Writes since .* can be undone")
     wait_until(lambda: (vault(conn)["inventory"] or {}).get("ranges"))
     assert "The vault main is on the same disk" in status()
     headline = show("overview", ".headline", "same disk")
@@ -54,3 +49,15 @@ def test_vault_on_the_disk_of_the_data(start, browser, tmp_path):
         SYSTEM.table("vaults").filter({"name": "other"}).update({"pause": True}).run(conn)
         show("overview", ".headline", "same disk")
         server.kill()
+
+
+def test_partial_backup_is_not_taken_for_a_whole_one(start, browser, tmp_path):
+    server = start()
+    conn = server.connect()
+    r.table_create("items").run(conn)
+    add_vault(conn, (tmp_path / "vault").as_uri(), state="paused", pause=True)  # or it gets a whole backup at once
+    done(conn, databases=["test"], vaults=["main"])
+    browser.open(f"{address(server)}/#/overview")
+    browser.until(".headline", "only a part")
+    browser.until(".coverage", "Only the database test, since")
+    capture(browser, "partial-backup")

@@ -4,14 +4,14 @@
 // refuse an operator on a term.
 import { count, decodePseudoType, isTime, msOf } from '../../format';
 import { type Connection, QueryError, type QueryResponse } from '../../reql/connection';
-import { type Raw, type Term, isPlain } from '../../reql/terms';
+import { type Raw, type Term, isPlain, isWrite, writes } from '../../reql/terms';
 import { Confirmation, type CountedWrite } from './confirmation';
 import { Context, Pending, type Query, type Steps } from './context';
 import { parseScript } from './parse';
 import { planScript } from './plan';
 import { Positions, SourceError, Thrown, errorAt } from './source';
 import { runProgram } from './statements';
-import { isWrite, raiseHiddenFailures, sequence, subterms, sweepingWrites, writesRows } from './trees';
+import { raiseHiddenFailures, sequence, subterms, sweepingWrites, writesRows } from './trees';
 import { countWritten } from './writes';
 
 const MAX_ROWS = 100_000; // of a result that the script uses
@@ -60,6 +60,8 @@ export class Execution {
   /** The latest query, if it has a response. After a successful run, its stream is still open. */
   last: { raw: Raw; response: QueryResponse; tookMs: number } | undefined;
   readonly written: Written = { label: `explore ${randomHex()}`, rows: 0, uncounted: 0, drops: 0 };
+  /** Whether it has sent any query that writes, if only to the catalog. */
+  hasWritten = false;
   readonly #confirmation: Confirmation;
   readonly #positions = new Positions();
   readonly #feeds = new Set<number>();
@@ -153,6 +155,7 @@ export class Execution {
     }
     this.#closeLast();
     this.#started += 1;
+    this.hasWritten ||= writes(written);
     const began = performance.now();
     try {
       const response = await connection.start({ raw }, options, undefined, token => onRequest(token, this.#label));

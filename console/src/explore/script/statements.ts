@@ -1,6 +1,6 @@
 // Executes statements. A query that is a statement of its own runs, with or without `await` and `run`.
 import type * as js from '@babel/types';
-import { isTerm } from '../../reql/terms';
+import { isTerm, isWrite } from '../../reql/terms';
 import { GLOBALS, termsIn } from './builtins';
 import { CONNECTION, closure, withholdSkipped } from './calls';
 import { type Context, Pending, type Steps } from './context';
@@ -18,7 +18,7 @@ import {
 import { bindings, children, methodOf } from './parse';
 import { Scope, UNINITIALIZED } from './scope';
 import { Thrown, errorAt } from './source';
-import { isWrite, subterms } from './trees';
+import { subterms } from './trees';
 
 /** How a statement has ended, unless normally. */
 type Jump =
@@ -34,8 +34,7 @@ export function* runProgram(context: Context): Steps<void> {
   for (const [name, value] of [...GLOBALS, ...Object.entries(own)]) globals.declare(name, value, true);
   hoistVariables(script.program, globals);
   yield* runBlock(context, script.program.body, globals);
-  const warning = context.writes.finish();
-  if (warning) log(warning);
+  context.writes.finish();
 }
 
 /** Declares the `var` variables of a function's body. */
@@ -169,9 +168,7 @@ function* run(context: Context, node: js.Statement, scope: Scope): Steps<Jump> {
   switch (node.type) {
     case 'ExpressionStatement': {
       const isLast = node === context.script.program.body.at(-1);
-      if (context.script.program.body.includes(node)) context.writes.isRunByName = isVariable(node.expression);
       yield* context.writes.within(runExpression(context, node.expression, scope, isLast));
-      context.writes.isRunByName = false;
       return;
     }
     case 'VariableDeclaration':

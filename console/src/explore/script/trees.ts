@@ -32,18 +32,6 @@ const MAKE_ARRAY = 2,
   MAXVAL = 181,
   BETWEEN = 182;
 const ROW_WRITES = [UPDATE, DELETE, REPLACE, INSERT, FOR_EACH];
-const OTHER_WRITES = Object.values({
-  ...{
-    dbCreate: 57,
-    dbDrop: DB_DROP,
-    tableCreate: 60,
-    tableDrop: TABLE_DROP,
-    indexCreate: 75,
-    indexDrop: 76,
-    indexRename: 156,
-  },
-  ...{ sync: 138, reconfigure: 176, rebalance: 179, grant: 188, setWriteHook: 189 },
-});
 export const ERROR_FIELDS: unknown[] = ['errors', 'first_error'];
 
 const RESULT = [VAR, [0]]; // the query builder counts its variables from 1
@@ -53,7 +41,6 @@ const RAISE_FIRST_ERROR = [FUNC, [[MAKE_ARRAY, [0]], OR_RAISE]];
 
 const is = (raw: Raw, ...kinds: number[]): boolean => Array.isArray(raw) && kinds.includes(raw[0]);
 const argument = (raw: Raw, position: number): Raw => (raw as Call)[1][position];
-export const isWrite = (raw: Raw): boolean => is(raw, ...ROW_WRITES, ...OTHER_WRITES);
 export const isFunction = (raw: Raw): boolean => is(raw, FUNC);
 
 export function isLiveQuery(raw: Raw): boolean {

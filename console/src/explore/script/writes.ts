@@ -3,11 +3,11 @@
 // Invariant: no write is sent while an earlier one is known to be discarded, or has an unhandled failure.
 import type { Node } from '@babel/types';
 import { plural } from '../../format';
-import { type Raw, type Term, isPlain, isTerm } from '../../reql/terms';
+import { type Raw, type Term, isPlain, isTerm, isWrite } from '../../reql/terms';
 import { termsIn } from './builtins';
 import type { ParsedScript } from './parse';
 import { Thrown, errorAt } from './source';
-import { ERROR_FIELDS, isWrite, outermostWrites, subterms } from './trees';
+import { ERROR_FIELDS, outermostWrites, subterms } from './trees';
 
 type WriteResult = Record<string, unknown>;
 
@@ -44,8 +44,6 @@ export class WriteTracker {
   #depth = 0;
   /** The number of queries that have written. */
   sent = 0;
-  /** The current statement only names its query. Its author knows that a write in a variable does not run. */
-  isRunByName = false;
 
   constructor(readonly script: ParsedScript) {}
 
@@ -100,7 +98,6 @@ export class WriteTracker {
       this.#forgotten.delete(write);
       this.#unsent.delete(write);
     }
-    if (this.isRunByName) this.#forgotten.clear();
     for (const write of this.#forgotten) this.#refuse(write); // as in `const copy = archive.insert(t); t.delete()`
     return true;
   }
@@ -118,12 +115,14 @@ export class WriteTracker {
     if (ERROR_FIELDS.includes(name)) this.#failures.delete(object);
   }
 
-  /** Ends the script. Returns a warning if it has skipped writes, as a dry run does. */
-  finish(): string | undefined {
+  /** Ends the script, which must have sent every write that it has built. */
+  finish(): void {
     this.#checkFailures();
-    if (!this.#unsent.size) return undefined;
-    const lines = [...new Set([...this.#unsent.values()].map(node => node.loc!.start.line))];
-    return `Warning: ${plural(this.#unsent.size, 'write')} did not run (${lines.length > 1 ? 'lines' : 'line'} ${lines.join(', ')}).`;
+    for (const node of this.#unsent.values())
+      throw errorAt(
+        node,
+        `The write in line ${node.loc!.start.line} was built and never sent. Run it, or do not build it.`,
+      );
   }
 
   #checkFailures(): void {
