@@ -100,7 +100,7 @@ def _sort_written_keys(
     for part in writes:
         entries = local_history(part.log).log.read(part.after_index + 1, part.last_index, only=rows_of(table_ids))
         for write in row_writes(entries, table_ids):
-            sorter.add(Write(write.table_id, write.key, 0, write.table_id))
+            sorter.add(Write(write.table_id, write.key, sorter.count, write.table_id))  # no two may tie
             if not sorter.count % REPORTED_ROWS:
                 phases("log", done + write.log_index - part.after_index, total)
         phases("log", done := done + part.last_index - part.after_index, total)
