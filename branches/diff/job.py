@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from heapq import merge
-from itertools import groupby, islice
-from operator import attrgetter
+from itertools import count, groupby, islice
+from operator import itemgetter
 from pathlib import Path
 from typing import Final
 
@@ -14,12 +15,9 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import local_history
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows, ImageRows
-from rewinddb.backup.recovery.reading.key_sorter import KeySorter
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
-from rewinddb.backup.recovery.reading.row_versions import REPORTED_ROWS
-from rewinddb.backup.recovery.reading.row_writes import Write, row_writes
-from rewinddb.backup.vaults.format.manifest import TableImage
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.recovery.reading.row_versions import VersionReader
+from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, TableImage
 from rewinddb.branches.diff.report import DiffBranches, Differences, LogRange, TableChanges
 from rewinddb.branches.diff.rows import RowComparer, TableRows
 from rewinddb.branches.diff.schema import database_changes, pair_tables, schema_changes
@@ -30,7 +28,7 @@ from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
-PHASES: Final = {"log": 15, "rows": 85}
+KEYS_PER_REPORT: Final = 1000
 
 
 class _State:
@@ -76,12 +74,20 @@ def diff_branches(request: DiffBranches, pipe: SimplePipe) -> Differences:
             scanned.append((changes, was, now))
         else:
             logged[after.table_id] = changes, was, now
-    sorter = _sort_written_keys(request.writes or (), logged, request.scratch, pipe.step)
-    progress = _RowProgress(pipe.step, sorter, sum(max(was.count, now.count) for _, was, now in scanned))
+    rows = sum(max(was.count, now.count) for _, was, now in scanned)
+    entries = 1 + sum(part.last_index - part.after_index for part in request.writes or ())
+    progress, done = PhasedProgress(pipe.step, {"scan": rows, "writes": entries, "rows": 5 * entries}), count()
+
+    def reported(key: bytes) -> bytes:
+        if not (number := next(done)) % KEYS_PER_REPORT:
+            progress("scan", number, rows)
+        return key
+
     for changes, was, now in scanned:
-        comparer.compare(changes, was, now, progress.of_scan(_all_keys(was, now)))
-    for table_id, rows in groupby(sorter.sorted(progress.report), attrgetter("table_id")):
-        comparer.compare(*logged[table_id], progress.of_writes(key for key, _ in groupby(rows, attrgetter("key"))))
+        comparer.compare(changes, was, now, map(reported, _all_keys(was, now)))
+    written = merge(*(_written_keys(part, logged, request.scratch, progress) for part in request.writes or ()))
+    for table_id, keys in groupby(written, itemgetter(0)):
+        comparer.compare(*logged[table_id], (key for (_, key), _ in groupby(keys)))
     for changes in tables:  # the stored count includes rows that were erased since
         changes.rows_before = changes.rows_after - changes.inserted + changes.deleted
     changed = sorted((table for table in tables if table.has_changes), key=lambda one: one.after or one.before or "")
@@ -92,40 +98,12 @@ def _all_keys(was: TableRows, now: TableRows) -> Iterator[bytes]:
     return (key for key, _ in groupby(merge(was.all_keys(), now.all_keys())))
 
 
-def _sort_written_keys(
-    writes: Sequence[LogRange], table_ids: Collection[int], scratch: Path, progress: Progress
-) -> KeySorter:
-    sorter, phases = KeySorter(scratch), PhasedProgress(progress, PHASES)
-    done, total = 0, sum(part.last_index - part.after_index for part in writes)
-    for part in writes:
-        entries = local_history(part.log).log.read(part.after_index + 1, part.last_index, only=rows_of(table_ids))
-        for write in row_writes(entries, table_ids):
-            sorter.add(Write(write.table_id, write.key, sorter.count, write.table_id))  # no two may tie
-            if not sorter.count % REPORTED_ROWS:
-                phases("log", done + write.log_index - part.after_index, total)
-        phases("log", done := done + part.last_index - part.after_index, total)
-    return sorter
-
-
-class _RowProgress:
-    """Reports how many keys have been compared, of the `scanned_rows` and of those in `sorter`."""
-
-    def __init__(self, progress: Progress, sorter: KeySorter, scanned_rows: int) -> None:
-        self._phases = PhasedProgress(progress, PHASES if sorter.count else {"rows": 1})
-        self._sorter = sorter
-        self._total = scanned_rows + sorter.count
-        self._scanned = 0
-
-    def report(self) -> None:
-        self._phases("rows", self._scanned + self._sorter.taken, self._total)
-
-    def of_scan(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        for key in self.of_writes(keys):
-            self._scanned += 1
-            yield key
-
-    def of_writes(self, keys: Iterable[bytes]) -> Iterator[bytes]:
-        for number, key in enumerate(keys):
-            if not number % REPORTED_ROWS:
-                self.report()
-            yield key
+def _written_keys(
+    part: LogRange, table_ids: Iterable[int], scratch: Path, progress: Progress
+) -> Iterator[tuple[int, bytes]]:
+    base = BareState(LOG_START, "", part.after_index, 0, 0)
+    span = replace(local_history(part.log).span_of(base), last_index=part.last_index)
+    rows = VersionReader(
+        span, list(table_ids), part.after_index + 1, keep=lambda row: b"", scratch=scratch, progress=progress
+    )
+    return ((row.family, row.key) for row in rows)

@@ -8,11 +8,9 @@ second pass.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from hashlib import blake2b
-from itertools import chain
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -23,13 +21,11 @@ from rewinddb.backup.recovery.queries.past_access import PastAccess
 from rewinddb.backup.recovery.reading.condition_check import check_conditions
 from rewinddb.backup.recovery.reading.erased_rows import count_visible
 from rewinddb.backup.recovery.reading.history import History
-from rewinddb.backup.recovery.reading.row_versions import REPORTED_BYTES, TableFamily, VersionReader
-from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
-from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
+from rewinddb.backup.recovery.reading.row_versions import TableFamily, VersionReader
+from rewinddb.backup.recovery.reading.sources import HistorySpan
+from rewinddb.backup.recovery.reading.spill import limited_result
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.gap_report import format_gaps, scan_ahead_for_gaps
-from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.log import Entries, TransformedLog
 from rewinddb.backup.vaults.format.plan import StopPoint, plan_restore
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk
@@ -237,10 +233,9 @@ def compare(
     """
     contents, early = history.contents, history.plan(first)
     late = plan_restore([early.image], contents.segments, second, contents.marks)
-    source = history.source(late)
-    phases = PhasedProgress(progress, {"first": 3, "second": 3, "writes": 30, "rows": 64})
-    before = scan_to_target(_reporting(replace(source, plan=early), partial(phases, "first")))
-    after = scan_to_target(_reporting(source, partial(phases, "second")))
+    source, phases = history.source(late), PhasedProgress(progress, {"log": 6, "writes": 30, "rows": 64})
+    reporting = replace(source, log=replace(history, progress=phases).log)
+    before, after = scan_to_target(replace(reporting, plan=early)), scan_to_target(reporting)
     start, end = before.state, after.state
     if end.log_index < start.log_index:
         raise BadSetting("The second recovery target is before the first.")
@@ -269,28 +264,17 @@ def compare(
         diffs[table_id].deleted = rows
     if page.rows and (keys := {key for diff in diffs.values() for key, _ in diff.keys}):
         listed = {number: family for number, family in families.items() if diffs[number].keys}
-        _add_rows(VersionReader(span, listed, start.log_index + 1, keys, scratch=scratch), diffs)
+        shown = {(number, key) for number, diff in diffs.items() for key, _ in diff.keys}
+        reader = VersionReader(span, listed, first_index, keys, scratch=scratch)
+        values = ((row[:2], (row.before, row.last())) for row in reader if row[:2] in shown)
+        for (number, key), both in limited_result(values, "Request a smaller page.").items():
+            diffs[number].rows[key] = both
     older = 0 if span.base.knows_tables else _count_older_tables(span, start.log_index, written)
     found = sorted((one.diff for one in pairs if one.diff.has_changes), key=lambda diff: str(diff.after or diff.before))
     scan_ahead_for_gaps(end.replication_gaps, source.log, end.log_index, end.time_ms)
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
     times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
     return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times), uncovered)
-
-
-def _reporting(source: RestoreSource, report: Callable[[int, int], None]) -> RestoreSource:
-    """Returns a source that reports how many of its plan's entries have been read."""
-    base, total = source.plan.image.log_index, source.plan.last_index - source.plan.image.log_index
-
-    def counted(entries: Entries) -> Iterator[LogEntry]:
-        unreported = 0
-        for entry in entries:
-            if (unreported := unreported + len(entry.payload)) >= REPORTED_BYTES or not entry.payload:
-                unreported = 0
-                report(entry.log_index - base, total)
-            yield entry
-
-    return replace(source, log=TransformedLog(source.log, counted))
 
 
 def _pair_tables(
@@ -345,23 +329,11 @@ def _count_rows(
     if matchers is not None:
         rows = VersionReader(span, table_ids, span.base.log_index + 1, unwritten=bool, scratch=scratch)
         return Counter(row.family for row in rows if matchers[row.family].matches(row.last()))
-    counts = Counter(
-        {one.table_id: count_visible(span.rows, one) for one in span.base.tables if one.table_id in table_ids}
-    )
+    images = [image for image in span.base.tables if image.table_id in table_ids]
+    counts = Counter({image.table_id: count_visible(span.rows, image) for image in images})
     for row in VersionReader(span, table_ids, span.base.log_index + 1, keep=_digest, scratch=scratch):
         counts[row.family] += (row.before is None) - (row.last() is None)
     return counts
-
-
-def _add_rows(reader: VersionReader, diffs: Mapping[int, TableDiff]) -> None:
-    """Fills in the old and the new row for the keys of the page. Raises BadSetting if they are too large."""
-    spilled, listed = SpilledBytes(reader.scratch), {(at, key) for at, diff in diffs.items() for key, _ in diff.keys}
-    handles = {
-        row[:2]: [one and spilled.put(one) for one in (row.before, row.last())] for row in reader if row[:2] in listed
-    }
-    check_result_size(chain(*handles.values()), "Request a smaller page.")
-    for (family, key), (was, now) in handles.items():
-        diffs[family].rows[key] = (was and spilled.get(was), now and spilled.get(now))
 
 
 def _count_older_tables(span: HistorySpan, first_index: int, written: Collection[int]) -> int:

@@ -31,7 +31,7 @@ from rewinddb.backup.recovery.reading.restore_plan import (
     suggesting_workarounds,
 )
 from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
-from rewinddb.backup.recovery.reading.spill import SpilledBytes, check_result_size
+from rewinddb.backup.recovery.reading.spill import limited_result
 from rewinddb.backup.recovery.reading.target_scan import (
     OLDER_TABLES_UNKNOWN,
     NotFoundAtTarget,
@@ -415,15 +415,12 @@ def _documents(
 ) -> list[PastDocument]:
     [table] = tables
     encoded = [primary_key_bytes(key) for key in keys]
-    spilled = SpilledBytes(scratch)
-    handles = {key: row and spilled.put(row) for key, row in documents_at(source, scan, table, encoded, scratch)}
-    check_result_size(handles.values(), "Restore fewer keys at a time, or the table under another name.")
-    rows = {key: handle and spilled.get(handle) for key, handle in handles.items()}
-    for key, row in rows.items():
-        if row is not None:
-            check_rows(scan.table_name(table), table.primary_key, (key,), (row,))
-    texts = [rows[key] for key in encoded]
-    return [PastDocument(key, None if text is None else text.decode()) for key, text in zip(keys, texts, strict=True)]
+    found = ((key, (row,)) for key, row in documents_at(source, scan, table, encoded, scratch) if row)
+    rows = limited_result(found, "Restore fewer keys at a time, or the table under another name.")
+    check_rows(scan.table_name(table), table.primary_key, list(rows), [row for (row,) in rows.values()])
+    return [
+        PastDocument(key, rows[at][0].decode() if at in rows else None) for key, at in zip(keys, encoded, strict=True)
+    ]
 
 
 class DocumentHistory(Struct, frozen=True, kw_only=True):

@@ -95,10 +95,9 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     if not targets.positions:
         pipe.send(found)
         return
-    spans = _spans_from_first_target(spans, targets)
+    span = _span_from(first := next(iter(targets.positions)) // ENTRY_ROWS, spans)
     with rejecting_malformed_effects():
         sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
-    first, span = next(iter(targets.positions)) // ENTRY_ROWS, dataclasses.replace(spans[0], last_index=last_index)
     matchers: dict[int, RowMatcher] = {}
     if request.filter.where:
         names = {table_id: condition_names(table, request.present_names) for table_id, table in targets.tables.items()}
@@ -191,18 +190,14 @@ def _spans_for_filter(history: History, undo_filter: UndoFilter) -> list[History
     return history.spans_with_origins(first)
 
 
-def _spans_from_first_target(spans: list[HistorySpan], targets: UndoTargets) -> list[HistorySpan]:
-    """Returns the spans from the last one that starts before the first target. Raises NotInLog if there is a gap."""
-    first = next(iter(targets.positions))
-    begin = max(
-        (at for at, span in enumerate(spans) if write_position(span.base.log_index + 1, 0) <= first), default=None
-    )
-    if begin is None:
+def _span_from(first: int, spans: list[HistorySpan]) -> HistorySpan:
+    """Returns the history from the last base state before an entry. Raises NotInLog if it has a gap."""
+    earlier = [span for span in spans if span.base.log_index < first]
+    if not earlier:
         raise NotInLog("The rows before the query are not in the available history.")
-    needed = spans[begin:]
-    if not all(span.is_contiguous for span in needed[1:]):
+    if not all(span.is_contiguous for span in spans[len(earlier) :]):
         raise NotInLog("The log after the query has a gap, so later changes to its rows are unknown.")
-    return needed
+    return dataclasses.replace(earlier[-1], last_index=spans[-1].last_index)
 
 
 def _among(positions: Iterator[int]) -> Callable[[Write], bool]:

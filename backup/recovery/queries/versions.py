@@ -95,10 +95,6 @@ class DocumentVersion:
     latest_uuid: str = ""
 
     @property
-    def table(self) -> TableName:
-        return self.identity.name
-
-    @property
     def origin(self) -> Origin | UnknownOrigin:
         return UNMARKED if self.by is None else self.by.origin
 
@@ -107,7 +103,7 @@ class DocumentVersion:
             self.log_index,
             format_time(self.time_ms),
             self.change,
-            str(self.table),
+            str(self.identity.name),
             self.latest_uuid,
             None if self.row is None else d.loads(self.row),
             self.gap,

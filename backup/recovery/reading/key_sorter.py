@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
-from itertools import chain
+from operator import attrgetter
 from pathlib import Path
 from tempfile import mkstemp
 from typing import Final
@@ -30,6 +30,7 @@ MERGED_RUNS: Final = 64
 HOLE_BYTES: Final = 1 << 20  # of a run that are freed at a time
 LENGTH_BYTES: Final = 4
 COMPRESSION_LEVEL: Final = 1
+ORDER: Final = attrgetter("family", "key", "position")
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(list[Write])
@@ -40,14 +41,10 @@ class KeySorter:
 
     When the scratch space runs out, it deletes its files and only measures the remaining items, so that the error of
     `sorted` can say how much space is needed.
-
-    Attributes:
-        count: the number of items that have been added.
-        taken: the number of those that `sorted` has yielded.
     """
 
     def __init__(self, folder: Path | None) -> None:
-        self.count = self.taken = 0
+        self.count = 0
         self._folder = folder
         self._items: list[Write] = []
         self._bytes = 0
@@ -59,10 +56,10 @@ class KeySorter:
 
     def add(self, item: Write) -> None:
         self._items.append(item)
-        self._bytes += _size(item)
+        self._bytes += ITEM_BYTES + len(item.key) + len(item.row or b"")
         self.count += 1
         if self._bytes > MEMORY_BYTES:
-            self._items.sort()
+            self._items.sort(key=ORDER)
             self._write(self._items)
             self._items, self._bytes = [], 0
 
@@ -74,26 +71,20 @@ class KeySorter:
         while len(self._files) > MERGED_RUNS and not self._is_out_of_room:
             runs = min(MERGED_RUNS, len(self._files) - MERGED_RUNS + 1)
             merged, self._files[:] = self._files[:runs], self._files[runs:]
-            self._write(merge(*map(_read, merged)), on_step)
+            self._write(merge(*map(_read, merged), key=ORDER), on_step)
             for file in merged:
                 self._file_bytes -= 0 if self._is_out_of_room else file.stat().st_size
                 file.unlink()
         if self._is_out_of_room:
             raise shortage(self._folder, "Sorting the written rows", f"about {format_size(self._file_bytes)}")
-        self._items.sort()
-        frames = (self._counting(frames) for frames in (*map(_read_frames, self._files), _frames(self._items)))
-        return merge(*map(chain.from_iterable, frames))
-
-    def _counting(self, frames: Iterable[list[Write]]) -> Iterator[list[Write]]:
-        for frame in frames:
-            yield frame
-            self.taken += len(frame)
+        self._items.sort(key=ORDER)
+        return merge(*map(_read, self._files), self._items, key=ORDER)
 
     def _write(self, items: Iterable[Write], on_step: Callable[[], None] = lambda: None) -> None:
         descriptor, name = mkstemp(".sorted", dir=self._folder)
         self._files.append(Path(name))
         with os.fdopen(descriptor, "wb") as handle:
-            for frame in map(self._compressor.compress, map(_ENCODER.encode, _frames(items))):
+            for frame in map(self._compressor.compress, map(_ENCODER.encode, batches(items, FRAME_BYTES))):
                 self._is_out_of_room |= not has_room(self._folder, len(frame), self._file_bytes)
                 self._file_bytes += LENGTH_BYTES + len(frame)
                 if not self._is_out_of_room:
@@ -108,32 +99,22 @@ def _delete(files: list[Path]) -> None:
         files.pop().unlink(missing_ok=True)
 
 
-def _size(item: Write) -> int:
-    return ITEM_BYTES + len(item.key) + len(item.row or b"")
-
-
-def _frames(items: Iterable[Write]) -> Iterator[list[Write]]:
-    frame: list[Write] = []
-    size = 0
+def batches(items: Iterable[Write], max_bytes: int) -> Iterator[list[Write]]:
+    batch, size = [], 0
     for item in items:
-        frame.append(item)
-        size += _size(item)
-        if size >= FRAME_BYTES:
-            yield frame
-            frame, size = [], 0
-    if frame:
-        yield frame
+        batch.append(item)
+        if (size := size + ITEM_BYTES + len(item.key) + len(item.row or b"")) >= max_bytes:
+            yield batch
+            batch, size = [], 0
+    if batch:
+        yield batch
 
 
 def _read(file: Path) -> Iterator[Write]:
-    return chain.from_iterable(_read_frames(file))
-
-
-def _read_frames(file: Path) -> Iterator[list[Write]]:
     with file.open("r+b") as handle:
         freed = 0
         while head := handle.read(LENGTH_BYTES):
-            yield _DECODER.decode(zstandard.decompress(handle.read(int.from_bytes(head, "big"))))
+            yield from _DECODER.decode(zstandard.decompress(handle.read(int.from_bytes(head, "big"))))
             if (offset := handle.tell()) - freed >= HOLE_BYTES:
                 punch_hole(handle.fileno(), freed, offset)
                 freed = offset

@@ -6,18 +6,19 @@ not the size of their tables. Memory is bounded: writes are sorted on disk, and 
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from heapq import merge
-from itertools import chain, groupby
+from itertools import chain, groupby, islice, product
 from operator import attrgetter
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import RowReducer
-from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
+from rewinddb.backup.recovery.reading.key_sorter import ORDER, KeySorter, batches
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.row_writes import (
     InPlaceRestore,
@@ -31,14 +32,14 @@ from rewinddb.backup.recovery.reading.row_writes import (
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 
-BATCH_ROWS: Final = 20_000  # that are looked up in the base state together
-FIRST_BATCH_ROWS: Final = 1000  # while their size is unknown
+BATCH_WRITES: Final = 20_000  # whose rows are looked up in the base state together
+FIRST_BATCH_WRITES: Final = 1000  # while the size of those rows is unknown
 BATCH_BYTES: Final = 16 << 20  # of the writes, and about as much again of the base rows
 REPORTED_BYTES: Final = 64 << 10  # of log between two reports; each part that is skipped is reported too
-REPORTED_ROWS: Final = 1000
 
 
 class TableFamily(NamedTuple):
@@ -74,16 +75,6 @@ class RowVersions(NamedTuple):
         return row
 
 
-class _Pending(NamedTuple):
-    """A row in a batch. `earlier` has by table what is known of it before the range; `rest` continues `head`."""
-
-    key: bytes
-    earlier: dict[int, bytes | None]
-    notes: list[Write]
-    head: list[Write]
-    rest: Iterable[Write]
-
-
 @dataclass
 class VersionReader:
     """Iterates over the rows that were written from `first_index` to the end of `span`, by table and key.
@@ -94,9 +85,9 @@ class VersionReader:
         tables: table IDs, or families under the ID of the table that was visible before the range.
         keys: only these rows. Those of a collection are yielded even if they were not written.
         unwritten: selects further rows among those that were not written. It takes a scan of the tables.
-        is_target: selects writes of the range, in log order. Rows without any may be omitted.
+        is_target: sets that field of the writes in the range. It is called in log order.
         notes: is called with each entry of the range that is read. What it returns for a row is in that row's `notes`.
-        keep: reduces each row as it is read.
+        keep: reduces each row to a few bytes as it is read. It cannot be combined with `unwritten`.
         within: the tables were not written outside these entries.
         progress: receives the phases "writes" and "rows".
     """
@@ -112,143 +103,108 @@ class VersionReader:
     within: IndexRanges | None = None
     scratch: Path | None = None
     progress: Progress = lambda phase, done, total: None
-
-    def __post_init__(self) -> None:
-        tables = self.tables
-        self._families = tables if isinstance(tables, Mapping) else {one: TableFamily.of(one) for one in tables}
-        self._family_of = {one: number for number, family in self._families.items() for one in family.table_ids}
-        self._images = {image.table_id: image for image in self.span.base.tables}
-        self._begin = write_position(self.first_index, 0)
-        self._sorter = KeySorter(self.scratch)
-        self._read_entries = self._scanned_rows = 0
-        self._whole = {one for one, number in self._family_of.items() if self._needs_all(self._families[number])}
-
-    def _needs_all(self, family: TableFamily) -> bool:
-        return self.keys is None and bool(self.unwritten or family.restores)
+    _found: list[tuple[int, dict[bytes, bytes]]] = field(default_factory=list, init=False)
+    _load: RowReducer = field(default=bytes, init=False)
 
     def __iter__(self) -> Iterator[RowVersions]:
+        tables, keys = self.tables, self.keys
+        families = tables if isinstance(tables, Mapping) else {one: TableFamily.of(one) for one in tables}
+        self._family_of = {one: number for number, family in families.items() for one in family.table_ids}
+        self._sorter, self._taken = KeySorter(self.scratch), 0
+        whole = {
+            one for one, at in self._family_of.items() if keys is None and (self.unwritten or families[at].restores)
+        }
+        scanned = [image for image in self.span.base.tables if image.table_id in whole]
         with rejecting_malformed_effects():
-            self._sort_writes()
-            scans = [self._scan(table_id) for table_id in self._whole & self._images.keys()]
-            writes = self._sorter.sorted(self._report_rows)
-            for number, of_family in groupby(merge(writes, *scans) if scans else writes, attrgetter("family")):
-                yield from self._rows_of(number, groupby(of_family, attrgetter("key")))
+            # The range is read first, because it determines which of the earlier writes are needed.
+            touched = self._sort(self.first_index, self.span.last_index, self._family_of, keys)
+            self._sort(self.span.base.log_index + 1, self.first_index - 1, whole, None)
+            self._sort(self.span.base.log_index + 1, self.first_index - 1, self._family_of.keys() - whole, touched)
+            for number, key in product(families, keys if isinstance(keys, Collection) else ()):
+                self._sorter.add(Write(number, key, 0))
+            self._total = self._sorter.count + sum(image.rows for image in scanned)
+            scans = (self._scan(image, families[self._family_of[image.table_id]]) for image in scanned)
+            for number, writes in groupby(
+                merge(self._sorter.sorted(self._report), *scans, key=ORDER), attrgetter("family")
+            ):
+                yield from self._versions(number, families[number], writes)
 
-    # -- the log
-
-    def _sort_writes(self) -> None:
-        """Reads the range first, because it determines which of the earlier writes are needed."""
-        add, keys, touched = self._sorter.add, self.keys, TouchedKeys()
-        for write in self._writes(self.first_index, self.span.last_index, self._family_of, keys):
-            write.is_target = self.is_target is not None and self.is_target(write)
-            add(write)
-            if keys is None:
-                touched.add(write.key)
-        first, others = self.span.base.log_index + 1, self._family_of.keys() - self._whole
-        for table_ids, needed in ((self._whole, None), (others, touched if keys is None else keys)):
-            for write in self._writes(first, self.first_index - 1, table_ids, needed):
-                add(write)
-        for key in keys if isinstance(keys, Collection) else ():
-            for number in self._families:
-                add(Write(number, key, 0))
-
-    def _writes(self, first: int, last: int, table_ids: Collection[int], keys: Keys) -> Iterator[Write]:
-        exact, family_of, keep = exact_keys(keys), self._family_of, self.keep
-        if first > last or not table_ids or (exact is not None and not exact):
-            return
-        entries = self.span.log.read(first, last, only=rows_of(table_ids, exact, self.within))
-        for write in row_writes(self._observe(entries, first), table_ids, keys):
-            write.family, write.row = family_of[write.table_id], write.row and keep(write.row)
-            yield write
+    def _sort(self, first: int, last: int, table_ids: Collection[int], keys: Keys) -> Keys:
+        """Sorts the writes of some entries. Returns the keys that may have earlier versions of interest."""
+        touched, exact, is_range = TouchedKeys(), exact_keys(keys), first == self.first_index
+        if first <= last and table_ids and (exact is None or exact):
+            entries = self._observe(self.span.log.read(first, last, only=rows_of(table_ids, exact, self.within)), first)
+            for write in row_writes(entries, table_ids, keys):
+                write.family, write.row = self._family_of[write.table_id], write.row and self.keep(write.row)
+                write.is_target = is_range and self.is_target is not None and self.is_target(write)
+                self._sorter.add(write)
+                if keys is None and first > self.span.base.log_index + 1:
+                    touched.add(write.key)
+        return touched if keys is None else keys
 
     def _observe(self, entries: Iterable[LogEntry], first: int) -> Iterator[LogEntry]:
         """Reports the progress, and sorts the notes before the writes of their rows."""
-        notes, unreported = self.notes if first >= self.first_index else None, 0
+        notes, unreported = self.notes if first == self.first_index else None, 0
         total = self.span.last_index - self.span.base.log_index
-        done = 0 if first >= self.first_index else self.span.last_index + 1 - self.first_index
         for entry in entries:
             if (unreported := unreported + len(entry.payload)) >= REPORTED_BYTES or not entry.payload:
-                unreported, self._read_entries = 0, max(self._read_entries, done + entry.log_index + 1 - first)
-                self.progress("writes", self._read_entries, total)
+                unreported = 0
+                self.progress("writes", (entry.log_index - self.first_index) % total + 1, total)
             for note in notes(entry) if notes else ():
                 if note.table_id in self._family_of:
                     self._sorter.add(Write(self._family_of[note.table_id], note.key, -note.position, 0, note.row))
             yield entry
 
-    # -- the base state
-
-    def _scan(self, table_id: int) -> Iterator[Write]:
+    def _scan(self, image: TableImage, family: TableFamily) -> Iterator[Write]:
         """Yields the base rows that are needed even if they were not written, as writes before all others."""
-        number = self._family_of[table_id]
-        selects = None if self._families[number].restores else self.unwritten
-        for key, stored in self.span.rows.scan(self._images[table_id]):
-            self._scanned_rows += 1
-            if not self._scanned_rows % REPORTED_ROWS:
-                self._report_rows()
-            row = self.keep(stored)
-            if selects is None or selects(row):
-                yield Write(number, key, 0, table_id, row)
+        for count, (key, row) in enumerate(self.span.rows.scan(image), 1):
+            if not count % FIRST_BATCH_WRITES:
+                self._report(FIRST_BATCH_WRITES)
+            if family.restores or (self.unwritten and self.unwritten(row)):
+                yield Write(self._family_of[image.table_id], key, 0, image.table_id, self.keep(row))
 
-    def _report_rows(self) -> None:
-        listed = sum(self._images[table_id].rows for table_id in self._whole & self._images.keys())
-        self.progress("rows", self._sorter.taken + self._scanned_rows, self._sorter.count + listed)
+    def _report(self, taken: int = 0) -> None:
+        self._taken = min(self._taken + taken, self._total)
+        self.progress("rows", self._taken, self._total)
 
-    def _rows_of(self, number: int, rows: Iterator[tuple[bytes, Iterator[Write]]]) -> Iterator[RowVersions]:
-        family, max_rows = self._families[number], min(FIRST_BATCH_ROWS, BATCH_ROWS)
-        is_scanned = self.keys is None and bool(family.restores)
-        images = [] if is_scanned else [self._images[one] for one in sorted(family.table_ids & self._images.keys())]
-        while batch := self._next_batch(number, rows, max_rows):
-            self._report_rows()
-            spilled = SpilledBytes(self.scratch, 2 * BATCH_BYTES)
-            found: dict[int, dict[bytes, bytes]] = {}
+    def _versions(self, number: int, family: TableFamily, writes: Iterator[Write]) -> Iterator[RowVersions]:
+        begin, is_scanned = write_position(self.first_index, 0), self.keys is None and bool(family.restores)
+        images = [one for one in self.span.base.tables if one.table_id in family.table_ids and not is_scanned]
+        takes_all = is_scanned or isinstance(self.keys, Collection)
+        for key, of_row in groupby(self._with_base_rows(images, writes, begin), attrgetter("key")):
+            rows: dict[int, bytes | None] = {one: self._load(found[key]) for one, found in self._found if key in found}
+            notes: list[Write] = []
+            later: Iterable[Write] = ()
+            for write in of_row:
+                if write.position >= begin:
+                    later = chain((write,), of_row)  # noqa: B031
+                    break
+                if write.position >= 0:
+                    rows[write.table_id] = write.row
+                else:
+                    notes.insert(0, replace(write, position=-write.position))
+            before = rows.get(number)
+            if later or takes_all or (before and self.unwritten and self.unwritten(before)):
+                if len(family.table_ids) > 1 or family.restores:
+                    later = _visible_writes(number, key, later, rows, family)
+                yield RowVersions(number, key, before, later, notes)
+
+    def _with_base_rows(self, images: Sequence[TableImage], writes: Iterator[Write], begin: int) -> Iterator[Write]:
+        """Passes the writes on in batches. Meanwhile `_found` has by table the base rows that the log lacks."""
+        count = min(FIRST_BATCH_WRITES, BATCH_WRITES)
+        while batch := next(batches(islice(writes, count), BATCH_BYTES), None):
+            self._report(len(batch))
+            spilled, self._found = SpilledBytes(self.scratch, 2 * BATCH_BYTES), []
+            put, self._load = (spilled.put, spilled.get) if self.keep is bytes else (self.keep, bytes)
             for image in images:
-                if keys := [row.key for row in batch if image.table_id not in row.earlier]:
-                    found[image.table_id] = self.span.rows.find(image, keys, lambda row: spilled.put(self.keep(row)))  # noqa: B023
+                known = {one.key for one in batch if 0 <= one.position < begin and one.table_id == image.table_id}
+                if keys := {write.key for write in batch} - known:
+                    self._found.append((image.table_id, self.span.rows.find(image, keys, put)))
             # The base rows may be far larger than the writes: 20,000 deletions fit in a batch, but their rows of 20 KB
             # would take 400 MB of scratch space. By then an undo's own writes may have used that space, and it would
             # stop halfway. So the next batch gets only as many rows as should fit in memory.
-            max_rows = min(BATCH_ROWS, 1 + len(batch) * BATCH_BYTES // max(spilled.size, 1))
-            while batch:  # so that it does not keep the base rows
-                key, earlier, notes, head, rest = batch.popleft()
-                for table_id, handles in found.items():
-                    if key in handles:
-                        earlier[table_id] = spilled.get(handles[key])
-                writes: Iterable[Write] = chain(head, rest)
-                if len(family.table_ids) > 1 or family.restores:
-                    writes = _visible_writes(number, key, writes, earlier, family)
-                yield RowVersions(number, key, earlier.get(number), writes, notes)
-
-    def _next_batch(self, number: int, rows: Iterator[tuple[bytes, Iterator[Write]]], max_rows: int) -> deque[_Pending]:
-        """Takes the next selected rows. One with more writes than fit ends its batch, and the rest is streamed."""
-        batch: deque[_Pending] = deque()
-        size, begin = 0, self._begin
-        takes_all = isinstance(self.keys, Collection) or (self.keys is None and bool(self._families[number].restores))
-        for key, writes in rows:
-            row = _Pending(key, {}, [], [], ())
-            for write in writes:
-                if write.position >= begin:
-                    row.head.append(write)
-                    if (size := size + ITEM_BYTES + len(write.row or b"")) >= BATCH_BYTES:
-                        return deque([*batch, row._replace(rest=writes)])
-                elif write.position >= 0:
-                    row.earlier[write.table_id] = write.row
-                else:
-                    write.position = -write.position
-                    row.notes.insert(0, write)
-            if takes_all or self._is_selected(number, row):
-                batch.append(row)
-                size += sum(map(len, filter(None, row.earlier.values()))) if row.earlier else 0
-            if len(batch) >= max_rows or (batch and size >= BATCH_BYTES):
-                break
-            size = size if batch else 0
-        return batch
-
-    def _is_selected(self, number: int, row: _Pending) -> bool:
-        """Other rows get this far because `TouchedKeys` is inexact, or by a version that was overwritten."""
-        if row.head:
-            return self.is_target is None or any(write.is_target for write in row.head)
-        before = row.earlier.get(number)
-        return self.unwritten is not None and before is not None and bool(self.unwritten(before))
+            count = min(BATCH_WRITES, 1 + len(batch) * BATCH_BYTES // max(spilled.size, 1))
+            yield from batch
 
 
 def _visible_writes(

@@ -30,12 +30,10 @@ class InPlaceRestore(NamedTuple):
     source_index: int = 0
 
 
-class Write(Struct, array_like=True, order=True, omit_defaults=True, gc=False):
-    """A version of a row. Writes sort by `family`, which is the table's ID unless a reader sets it, key and position.
+class Write(Struct, array_like=True, omit_defaults=True, gc=False):
+    """A version of a row. `family` is the table's ID, unless a reader sets it.
 
-    Attributes:
-        row: JSON text, or None for a deletion.
-        restore: set if no query wrote this version, but its table took the place of another.
+    `row` is None for a deletion. `restore` is set if no query wrote it, but its table took the place of another.
     """
 
     family: int
@@ -52,11 +50,7 @@ class Write(Struct, array_like=True, order=True, omit_defaults=True, gc=False):
 
 
 class TouchedKeys:
-    """A set of keys in a fixed amount of memory. It may contain some that were never added.
-
-    Attributes:
-        exact: the keys themselves, or None if there are more than MAX_HASHES.
-    """
+    """A set of keys in fixed memory, which may contain some more. `exact` has them until they exceed MAX_HASHES."""
 
     def __init__(self) -> None:
         self.exact: set[bytes] | None = set()

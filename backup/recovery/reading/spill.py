@@ -7,7 +7,7 @@ from array import array
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
-from typing import Final
+from typing import Final, TypeVar
 from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
@@ -21,6 +21,9 @@ READ_BYTES: Final = 64 << 10
 MAX_RESULT_BYTES: Final = 64 << 20  # of rows that a job returns in one message, which may not be larger either
 
 _PLACE: Final = struct.Struct("<QQ")
+
+T = TypeVar("T")
+Rows = TypeVar("Rows", bound=tuple[bytes | None, ...])
 
 
 class SpilledBytes:
@@ -61,13 +64,16 @@ class SpilledBytes:
         return self._file.read(size)
 
 
-def check_result_size(handles: Iterable[bytes | None], hint: str) -> None:
-    """Raises BadSetting if the rows with these `SpilledBytes` handles are too large to be loaded together."""
-    size = sum(_PLACE.unpack(handle)[1] for handle in handles if handle is not None)
-    if size > MAX_RESULT_BYTES:
-        raise BadSetting(
-            f"The requested documents have {format_size(size)}; the limit is {format_size(MAX_RESULT_BYTES)}.", hint
-        )
+def limited_result(items: Iterable[tuple[T, Rows]], hint: str) -> dict[T, Rows]:
+    """Collects rows by key for a job's result. Raises BadSetting as soon as they are too large for it."""
+    found, size = {}, 0
+    for key, rows in items:
+        found[key] = rows
+        if (size := size + sum(len(row or b"") for row in rows)) > MAX_RESULT_BYTES:
+            raise BadSetting(
+                f"The requested documents are too large; the limit is {format_size(MAX_RESULT_BYTES)}.", hint
+            )
+    return found
 
 
 class SpilledNumbers:

@@ -162,7 +162,7 @@ def test_page_includes_rows_and_changed_fields(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_memory_is_independent_of_number_of_keys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_sorter, "MEMORY_BYTES", 100_000)
-    monkeypatch.setattr(row_versions, "BATCH_ROWS", 200)
+    monkeypatch.setattr(row_versions, "BATCH_WRITES", 200)
     monkeypatch.setattr(row_writes, "MAX_HASHES", 200)
     monkeypatch.setattr(key_sorter, "FRAME_BYTES", 10_000)
     monkeypatch.setattr(key_sorter, "MERGED_RUNS", 4)

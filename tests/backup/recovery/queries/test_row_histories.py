@@ -172,7 +172,7 @@ def name_of(query: WritingQuery) -> str:
 def test_histories_match_model(tmp_path, monkeypatch, seed, memory_bytes):
     monkeypatch.setattr(key_sorter, "MEMORY_BYTES", memory_bytes)
     monkeypatch.setattr(row_histories, "CHUNK_ROWS", 3)
-    monkeypatch.setattr(row_versions, "BATCH_ROWS", 2)
+    monkeypatch.setattr(row_versions, "BATCH_WRITES", 2)
     vault = OfflineVault(f"file://{tmp_path}/vault")
     server = Server(tmp_path, seed)
     queries = [WritingQuery(*who, f"query {number}") for number in range(6) for who in (ANNA, BOB)]
@@ -462,7 +462,7 @@ def test_image_is_read_only_for_rows_missing_from_log(small):
 def test_batches_are_bounded(small, monkeypatch):
     small.image(1)
     index = small.by(WritingQuery(*ANNA, "insert"), *(put_row(1, number) for number in range(7)), put_row(2, 1))
-    for limit, value in (("BATCH_ROWS", 3), ("BATCH_BYTES", 3 * (ITEM_BYTES + len(row_of(1))) - 1)):
+    for limit, value in (("BATCH_WRITES", 3), ("BATCH_BYTES", 3 * (ITEM_BYTES + len(row_of(1))))):
         asked: list[int] = []
         with monkeypatch.context() as patched:
             patched.setattr(row_versions, limit, value)
@@ -477,7 +477,7 @@ def test_batches_are_bounded(small, monkeypatch):
 
 @pytest.mark.parametrize("is_deletion", [False, True])
 def test_earlier_versions_of_large_rows_need_no_scratch_space(small, monkeypatch, is_deletion):
-    monkeypatch.setattr(row_versions, "FIRST_BATCH_ROWS", 2)
+    monkeypatch.setattr(row_versions, "FIRST_BATCH_WRITES", 2)
     monkeypatch.setattr(row_versions, "BATCH_BYTES", 20_000)
     monkeypatch.setattr(spill, "MEMORY_BYTES", 10_000)
     rows = {primary_key_bytes(number): b'{"id":%d,"text":"%s"}' % (number, b"a" * 5000) for number in range(30)}

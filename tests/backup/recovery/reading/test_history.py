@@ -193,7 +193,7 @@ def test_restored_document_exists_from_table_rename(tmp_path: Path, is_image_bet
     named = restore_ends(history, scratch, "orders", (int(Kind.DROP_TABLE), 1))
     history.ship(vault)
     reported = document_versions(spans(vault), TableName("shop", "orders"), key)
-    assert [(version.log_index, version.change, str(version.table)) for version in reported] == [
+    assert [(version.log_index, version.change, str(version.identity.name)) for version in reported] == [
         (begin, EXISTED, "shop.orders"),
         (named, CHANGED, "shop.orders"),
     ]
@@ -612,7 +612,9 @@ def test_version_is_final_result_of_query_under_name_at_that_time(small: Scripte
     small.ship()
     for name in ("orders", "old"):
         reported = document_versions(spans(small.vault), TableName("shop", name), primary_key_bytes(1))
-        assert [(one.log_index, one.time_ms, one.change, one.table.table, one.row, one.origin) for one in reported] == [
+        assert [
+            (one.log_index, one.time_ms, one.change, one.identity.name.table, one.row, one.origin) for one in reported
+        ] == [
             (2, 2000, CREATED, "orders", row_of(1), UNMARKED),
             (5, 5000, CHANGED, "old", row_of(1, 2), UNMARKED),
             (9, 9000, DROPPED, "old", None, UNMARKED),

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.recovery.reading import key_sorter
-from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, KeySorter
+from rewinddb.backup.recovery.reading.key_sorter import ITEM_BYTES, ORDER, KeySorter
 from rewinddb.backup.recovery.reading.row_writes import Write
 from rewinddb.model.errors import NoScratchSpace
 from tests.disk_kit import leave_free_bytes
@@ -60,6 +60,6 @@ def test_runs_shrink_as_they_are_read(tmp_path: Path, monkeypatch: pytest.Monkey
     added = [Write(1, rng.randbytes(8), number, 1, rng.randbytes(10_000)) for number in range(300)]
     for item in added:
         sorter.add(item)
-    for write, expected, unread in zip(sorter.sorted(), sorted(added), range(300, 0, -1), strict=True):
+    for write, expected, unread in zip(sorter.sorted(), sorted(added, key=ORDER), range(300, 0, -1), strict=True):
         assert write == expected
         assert sum(file.stat().st_blocks * 512 for file in tmp_path.iterdir()) < unread * 10_000 + 400_000

@@ -38,7 +38,7 @@ def listed(reader):
 def test_versions_match_model(tmp_path, monkeypatch, seed):
     rng, past = random.Random(seed), ScriptedHistory(tmp_path)
     monkeypatch.setattr(key_sorter, "MEMORY_BYTES", rng.choice([2000, 1 << 20]))
-    monkeypatch.setattr(row_versions, "BATCH_ROWS", rng.choice([1, 3, 100]))
+    monkeypatch.setattr(row_versions, "BATCH_WRITES", rng.choice([1, 3, 100]))
     monkeypatch.setattr(row_versions, "BATCH_BYTES", rng.choice([1, 700, 1 << 20]))
     for value in range(40):
         places = [(rng.randrange(1, 3), rng.randrange(25)) for _ in range(rng.randrange(4))]
@@ -61,7 +61,7 @@ def test_versions_match_model(tmp_path, monkeypatch, seed):
 
     keys = [primary_key_bytes(number) for number in rng.sample(range(30), 6)]
     check(writes)
-    check([(table_id, key) for table_id in (1, 2) for key in keys], keys=keys)
+    check([(table_id, key) for table_id in (1, 2) for key in keys], keys=keys + keys[:2])
     check([], keys=[])
     for selects in (bool, is_odd):
         stood = {(table_id, key) for table_id in (1, 2) for key, row in before[table_id].items() if selects(row)}
@@ -98,7 +98,7 @@ def test_restore_in_place_is_one_write_of_every_row(tmp_path):
     assert [row.last() for row in ends] == [row_of(1), None, row_of(3, 4)]
 
 
-def test_targets_select_rows_and_notes_come_with_them(tmp_path):
+def test_targets_are_marked_and_notes_come_with_their_rows(tmp_path):
     past = ScriptedHistory(tmp_path)
     past.image(1)
     for value in range(3):
@@ -110,4 +110,5 @@ def test_targets_select_rows_and_notes_come_with_them(tmp_path):
 
     reader = VersionReader(span_of(past), [1], 2, is_target=lambda write: write.log_index == 3, notes=notes)
     found = [([one.is_target for one in row.writes], [(one.log_index, one.row) for one in row.notes]) for row in reader]
-    assert found == [([False, True, False], [(2, b"2"), (3, b"3"), (4, b"4")]), ([True], [])]
+    assert found[0] == ([False, True, False], [(2, b"2"), (3, b"3"), (4, b"4")])
+    assert found[1:] == [([False], []), ([True], []), ([False], [])]
