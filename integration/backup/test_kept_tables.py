@@ -95,7 +95,8 @@ def test_another_name_copies_and_says_how_to_avoid_that(start):
 
 
 def test_past_reads_alike_with_and_without_keeping(start, tmp_path):
-    servers = [start(command=command, data_dir=tmp_path / name) for name, command in (("a", KEEPING), ("b", COMMAND))]
+    commands = {"a": patched(KEEPING, "copied_restores"), "b": patched(COMMAND, "copied_restores")}
+    servers = [start(command=command, data_dir=tmp_path / name) for name, command in commands.items()]
     kept, copied = (story(server.connect()) for server in servers)
     assert kept.pop("revived") == [True] * 4 and copied.pop("revived") == [False] * 4
     assert kept == copied

@@ -117,6 +117,7 @@ def newest_index(vault):
 @pytest.mark.not_deployed("it uses its server's data directory")
 def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     load_rng = random.Random(rng.random())
+    first = r.db("rethinkdb").table("recovery_targets").get("latest")["log_index"].run(conn)
     for _ in range(40):
         transfer(shop, conn, load_rng)
     before = {row["id"]: row for row in shop.table("ring").run(conn)}
@@ -124,7 +125,7 @@ def test_restore_to_new_cluster(start, server, conn, shop, tmp_path, rng):
     shop.table_drop("ring").run(conn)
     shipped_all(conn)
     vault = (tmp_path / "vault").as_uri()
-    first, last = newest_index(vault)
+    _, last = newest_index(vault)
     old_cluster = json.loads((server.data_dir / "identity.json").read_text())["cluster_id"]
     targets = [f"index:{load_rng.randrange(first, last - 10)}", "before-drop:shop.ring", "latest"]
     for number, words in enumerate(targets):

@@ -73,7 +73,7 @@ class Database:
         self.tables, self.states, self.indexes, self.erased = {}, [], [], []
         site.run(r.db_create(self.name))
         site.run(SYSTEM.table("users").insert({"id": self.name, "password": site.deployment.login["password"]}))
-        site.run(r.grant(self.name, {"read": True}))
+        site.run(r.grant(self.name, {"read": True, "history": True}))  # also for the time without `read`
         for step in (self.create, self.create, self.write):
             step()
 

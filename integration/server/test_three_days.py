@@ -2,7 +2,7 @@
 
 An application reloads a staging table every hour and updates its sessions. An analyst reads the past, which takes
 scratch space. Once, someone drops the orders, and once a table that was created a moment before. In the end, the orders
-are deleted, and their repair does not fit until the disk is enlarged.
+are deleted, and their repair does not fit until another program frees space.
 """
 
 import os
@@ -23,6 +23,7 @@ from integration.kit.faults.own_clock import OwnClock
 from integration.kit.faults.patches import patched
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.vaults import SYSTEM, done, job, moment
+from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
 
 pytestmark = [pytest.mark.not_deployed("it needs a disk of its own"), pytest.mark.needs("mounts")]
@@ -60,8 +61,11 @@ def read_the_past(conn, target):
 
 
 def repair_what_does_not_fit(conn, rng, disk):
+    disk.resize(1000 << 20)
+    wait_until(lambda: r.table("orders").get(0).run(conn, at=moment(conn)), "some history", tolerate=ReqlError)
     rows, then = r.table("orders").count().run(conn), moment(conn)
     r.table("orders").delete().run(conn)
+    disk.fill(leave_bytes=175_000_000)
     repairs = [
         ("restores", {"table": "test.orders", "to": then, "replace": True}),
         ("undos", {"table": "test.orders", "user": "admin", "since": then}),
@@ -69,7 +73,7 @@ def repair_what_does_not_fit(conn, rng, disk):
     for kind, request in repairs:
         for is_preview in (True, False):
             assert re.search("space|delete history", job(conn, kind, **request, dry_run=is_preview)[1] or ""), kind
-    disk.resize(4 * DISK_MIB << 20)
+    disk.free()
     kind, request = rng.choice(repairs)
     done(conn, kind, **request)
     assert r.table("orders").count().run(conn) == rows

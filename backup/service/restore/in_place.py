@@ -9,6 +9,7 @@ from msgspec import UNSET
 
 from rewinddb.backup.recovery.queries.restore_jobs import PresentState, RewritePlan, TablesRead
 from rewinddb.backup.service.recent_writes import RecentEntries
+from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, restore_origin
 from rewinddb.backup.service.restore.reuse import MustCopy
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
@@ -76,13 +77,17 @@ class InPlace:
             check=check,
         )
         try:
-            return await receiver.write(rewrite.run)
+            row = await receiver.write(rewrite.run)
         except MustCopy:
             job.row = requested
             raise
         except NeedsCopy as error:
             job.row = requested
             raise MustCopy({}, error.message) from error
+        if row.dry_run:
+            history = self._ports.history
+            return replace(row, disk_bytes=require_room(history.scratch_dir, history.disk_usage, rewrite.size))
+        return row
 
     def _tables(self, plan: RewritePlan, targets: Sequence[TableToRestore]) -> Iterator[tuple[int, RewrittenTable]]:
         for source in (target.source for target in targets if target.source.table_id in plan.present_ids):

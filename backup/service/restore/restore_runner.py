@@ -38,7 +38,6 @@ from rewinddb.backup.recovery.restore.entry_staging import StagedTable
 from rewinddb.backup.service.restore import index_builds
 from rewinddb.backup.service.restore.history_reader import BEYOND_HISTORY, HistoryReader, NamedSource
 from rewinddb.backup.service.restore.in_place import InPlace
-from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import (
     RestoreJob,
     TablePreview,
@@ -193,19 +192,15 @@ class RestoreRunner:
             row = await self._restore_documents(job, row, targets[0], read.documents)
         if not row.dry_run:
             return row
-        if row.rewritten:
-            row = replace(
-                row, disk_bytes=require_room(scratch.parent, history.disk_usage, row.bytes if row.where else 0)
-            )
-        elif row.keys is None:
+        if row.keys is not None:
+            row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
+        elif not row.rewritten:
             try:
                 row = await self._preview_tables(job, row, targets, read, source)
             except WorkerFailed:
                 if not history.is_stale(source) or replans == MAX_REPLANS:
                     raise
                 return await self._restore(job, scratch, built, copied, replans + 1)  # `latest` is now a later entry
-        else:
-            row = replace(row, effects=[preview_documents(self._data, targets[0], read.documents)])
         return replace(row, phase="planned", rows=0, bytes=0, lines=row.lines or found.lines)
 
     async def _from_source(
@@ -226,7 +221,7 @@ class RestoreRunner:
         request = replace(
             _read_request(row, source, scratch, stored, built), present=in_place.present if in_place else None
         )
-        progress = _RestoreProgress(job)
+        progress = _RestoreProgress(job, may_rewrite=in_place is not None)
         self._staged = NOTHING_STAGED
 
         def on_event(event: Event) -> None:
@@ -307,9 +302,11 @@ class RestoreRunner:
     ) -> RestoreJob:
         assert found.rewrite is not None
         _require_proved(found, targets)
+        if not row.query:  # nothing remains of an earlier attempt
+            row = replace(row, rows=0, bytes=0, effects=UNSET)
         if not row.where:
             stored = stored.only([target.source.table_id for target in targets])
-            row = await self._in_fiber(partial(self._with_stored, replace(row, rows=0, bytes=0), targets, stored))
+            row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
         data, maybe_yield = self._data, self._ports.fibers.maybe_yield
         return await in_place.rewrite(
             row, found.rewrite, targets, receiver, lambda: stored.check(data.catalog.snapshot(), targets, maybe_yield)
@@ -475,14 +472,16 @@ class _Attempt(NamedTuple):
 class _RestoreProgress:
     """Reports a restore's progress: first the worker's reading, then the rows written."""
 
-    def __init__(self, job: Job[RestoreJob]) -> None:
+    def __init__(self, job: Job[RestoreJob], *, may_rewrite: bool) -> None:
         self._job = job
+        self._may_rewrite = may_rewrite  # a rewrite keeps its counts in the job's row
         self._rows = 0
         self._read_percent: float = 0
         self.end_percent = 100  # once all rows are written
 
     def read(self, progress: Progress) -> None:
-        self._job.progress(READ_PERCENT * (progress.percent or 0) / 100, 0, 0)
+        row = self._job.row if self._may_rewrite else self._job.row.without_progress()
+        self._job.progress(READ_PERCENT * (progress.percent or 0) / 100, row.rows, row.bytes)
 
     def on_event(self, event: Event) -> None:
         if isinstance(event, RowsCounted):

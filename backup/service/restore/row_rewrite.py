@@ -113,6 +113,7 @@ class RowRewrite:
         self._recent_keys: dict[int, set[bytes]] = {table_id: set() for table_id in self._tables}
         self._at_target: dict[tuple[int, bytes], bytes] = {}  # if `latest` has turned out to be after the view
         self._paused: list[Effect] = []  # the effects that resume what it has paused
+        self.size = 0  # of the rows that a dry run has counted
 
     def run(self) -> RestoreJob:
         """Returns the job's final row. Raises NeedsCopy."""
@@ -324,6 +325,7 @@ class RowRewrite:
         for changes in planned:
             name, versions = changes.table.name, changes.rows.values()
             counts = Counter("inserted" if now is None else "changed" if then else "deleted" for now, then in versions)
+            self.size += sum(len(then or b"") for _, then in versions)
             old = effects.get(name) or _no_effect(changes.table)
             effects[name] = replace(
                 old,
