@@ -111,3 +111,21 @@ def test_tags_are_erased_with_the_rows_that_have_them(start, tmp_path):
         assert "ann@example.com" not in str(listed) and tags_of(conn, "bob") == [{"request": "both-rows"}]
         done(conn, "erasures", table="test.tasks", key="ann", purge=True)
         assert files_with(["ann@example.com"], tmp_path / "vault", server.data_dir) == []
+
+
+def test_large_write_has_its_tags_until_its_rows_are_erased(start, tmp_path):
+    def large(conn):
+        now = r.now().to_epoch_time().run(conn)
+        period = [r.epoch_time(now + offset_s).to_iso8601() for offset_s in (-600, 60)]
+        return SYSTEM.table("activity").get([*period, 60])["large"].run(conn)
+
+    with start().connect() as conn:
+        r.table_create("tasks").run(conn)
+        add_vault(conn, (tmp_path / "vault").as_uri())
+        TASKS.insert([{"id": n} for n in range(30)]).run(conn)
+        TASKS.update({"n": 1}).run(conn, tags={"user": "ann"})
+        assert [one["tags"] for one in large(conn)] == [{"user": "ann"}]
+        shipped(conn)
+        assert [one["tags"] for one in large(conn)] == [{"user": "ann"}]
+        done(conn, "erasures", table="test.tasks", keys=list(range(30)))
+        assert not any("tags" in one for one in large(conn))

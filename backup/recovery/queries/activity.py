@@ -10,11 +10,13 @@ import msgspec
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.largest_groups import DAY_MS, LargeGroup, LargestGroups
 from rewinddb.backup.recovery.queries.write_groups import QueryForm
+from rewinddb.backup.recovery.queries.write_search import read_tags
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, count_rows, overlaps, total_rows
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.planning.recovery_target import MAX_TIME_MS, table_name
 from rewinddb.model.catalog import Catalog
@@ -24,6 +26,7 @@ from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.formatting import format_time
 from rewinddb.model.origin import UNMARKED, OriginReader, QueryEffects, UnknownOrigin, displayed
 from rewinddb.model.scratch_databases import is_scratch
+from rewinddb.model.tags import Tags
 from rewinddb.server.jobs.pipe import SimplePipe
 
 if TYPE_CHECKING:
@@ -44,7 +47,7 @@ class DropRow(msgspec.Struct, frozen=True):
 
 
 class LargeWriteRow(msgspec.Struct, frozen=True):
-    """A `LargeGroup`."""
+    """A `LargeGroup`. Only that of a single query has `tags`."""
 
     query: str
     time: str
@@ -58,6 +61,7 @@ class LargeWriteRow(msgspec.Struct, frozen=True):
     inserted: int
     changed: int
     deleted: int
+    tags: Tags | msgspec.UnsetType = msgspec.UNSET
 
 
 class ActivityReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,6 +102,9 @@ def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
     spans = history.spans(StopPoint(time_ms=counter.period[0]))
     counter.read(spans, pipe.step)
     since_ms = _start_ms(history.spans()[0], history.corrections)
+    large = counter.groups.within(request.from_ms, request.to_ms)
+    singles = [one.group for one in large if one.group.queries == 1]
+    tags = read_tags(spans[-1].log, singles) if counter.has_tags else {}
     return ActivityReport(
         since=format_time(since_ms) if since_ms else None,
         until=format_time(counter.until_ms) if counter.until_ms else None,
@@ -105,7 +112,7 @@ def find_activity(request: FindActivity, pipe: SimplePipe) -> ActivityReport:
         written=counter.steps[PUT_ROW],
         deleted=counter.steps[DELETE_ROW],
         drops=counter.drops,
-        large=list(map(counter.row, counter.groups.within(request.from_ms, request.to_ms))),
+        large=[counter.row(one, tags.get(one.group.query, msgspec.UNSET)) for one in large],
         gaps=counter.gaps,
     )
 
@@ -137,6 +144,7 @@ class _ActivityCounter:
         self._names: dict[int, str] = {}  # of each table at its last write
         self.gaps: list[tuple[str, str]] = []
         self.until_ms = 0
+        self.has_tags = False  # whether any write that was read has some
 
     def read(self, spans: Sequence[HistorySpan], progress: Progress) -> None:
         request, origins, first, last = self._request, OriginReader(), spans[0].base.log_index, spans[-1].last_index
@@ -147,7 +155,7 @@ class _ActivityCounter:
             entries = SummaryReader(
                 log=span.log,
                 corrections=self._corrections,
-                only=lambda run: overlaps(run, *self.period, self._corrections),
+                only=self._needs_run,
                 on_records=self._count_records,
                 progress=lambda log_index: progress("log", log_index - first, last - first),
             ).read(span.base.log_index + 1, span.last_index)
@@ -159,13 +167,16 @@ class _ActivityCounter:
                         self._count_entry(entry)
             self.until_ms = scan.walk.time_ms
 
-    def row(self, large: LargeGroup) -> LargeWriteRow:
+    def row(self, large: LargeGroup, tags: Tags | msgspec.UnsetType) -> LargeWriteRow:
         group, origin = large.group, large.group.origin
         name, tables = str(group.unlimited_id), sorted({self._names[table_id] for table_id in group.tables})
-        who, counts = (origin.user, origin.address, origin.text), total_rows(group.tables.values())
-        return LargeWriteRow(
-            name, format_time(group.first_ms), *who, tables, large.times, large.is_routine, group.queries, *counts
-        )
+        inserted, changed, deleted = total_rows(group.tables.values())
+        first = name, format_time(group.first_ms), origin.user, origin.address, origin.text, tables
+        return LargeWriteRow(*first, large.times, large.is_routine, group.queries, inserted, changed, deleted, tags)
+
+    def _needs_run(self, run: KeyFilter) -> bool:
+        self.has_tags |= bool(run.has_tags)
+        return overlaps(run, *self.period, self._corrections)
 
     def _count_rows(self, part: QueryEffects) -> dict[int, list[int]]:
         """Leaves out the rows of unknown tables and of unfinished restores."""
@@ -185,6 +196,7 @@ class _ActivityCounter:
             if not was_scratch and self._request.from_ms <= entry.time_ms < self._request.to_ms:
                 self.drops.append(DropRow(entry.log_index, format_time(entry.time_ms), str(name), table.uuid))
         for part in entry.queries:
+            self.has_tags |= bool(part.tags)
             # Older logs record neither the query nor which rows were new.
             if part.origin != UNMARKED and (counts := self._count_rows(part)):
                 form = QueryForm.ONE_ROW if len(part.effects) == 1 else QueryForm.MANY_ROWS

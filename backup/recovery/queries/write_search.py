@@ -341,7 +341,7 @@ class WriteSearch:
         since = format_time(self._complete_since_ms) if self._complete_since_ms > self._filter.from_ms else None
         changed = {change.name for group in groups for _, change in group.changes.values()}
         unknown = sorted(describe_name(name) for name in self._unseen if str(name) not in changed)
-        tags = _read_tags(log, [one for one in groups if one.queries == 1]) if log and self._has_tags else {}
+        tags = read_tags(log, [one for one in groups if one.queries == 1]) if log and self._has_tags else {}
         rows = [structs.replace(self._row(group), tags=tags.get(group.query, UNSET)) for group in groups]
         for at, statement in self._variants.examples(groups) if self._variants else ():
             rows[at] = structs.replace(rows[at], variants=Variants.of(statement))
@@ -563,7 +563,7 @@ class WriteSearch:
         return writes_filter.has_table(name) or self._selected_names[name] > 0
 
 
-def _read_tags(log: Log, groups: Sequence[WriteGroup]) -> dict[QueryId, Tags]:
+def read_tags(log: Log, groups: Sequence[WriteGroup]) -> dict[QueryId, Tags]:
     """Returns the tags of the first query of each group, where it has any."""
     wanted, queries = {group.first_index for group in groups}, {group.query for group in groups}
     indexes, found = IndexRanges((index, index) for index in wanted), dict[QueryId, Tags]()

@@ -5,11 +5,13 @@ import { openBranch } from '../state/branch';
 import { parseDocument } from '../state/document_text';
 import { previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
+import { whereOf } from '../state/selectors';
 import { isAdmin } from '../state/server';
-import { Dialog, Field } from './controls';
+import { Choice, Dialog, Field } from './controls';
 import { ErasureReport } from './erasure_report';
 import { ErrorMessage } from './message';
 import { Omissions } from './outcomes';
+import { WhereField } from './selectors';
 
 export const canErase = (): boolean => isAdmin.value && openBranch === null;
 
@@ -36,36 +38,53 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
   const [copies, setCopies] = useState(true);
   const [purge, setPurge] = useState(false);
   const [typed, setTyped] = useState('');
+  const [by, setBy] = useState<'keys' | 'table' | 'database'>('keys');
+  const [where, setWhere] = useState('');
+  const scope = by === 'database' ? table.split('.')[0]! : table;
   const keys =
     given ??
-    text
+    (by === 'keys' ? text : '')
       .split('\n')
       .map(line => line.trim())
       .filter(Boolean)
       .map(keyOf);
-  const request = { table, keys, copies, purge };
+  const request = { table: scope, ...(by === 'keys' ? { keys } : whereOf(where)), copies, purge };
+  const hasSelection = keys.length > 0 || 'where' in request;
   const {
     value: preview,
     error,
     isLoading,
   } = useQuery(
-    async signal => (keys.length ? previewJob<ErasureJob>('erasures', request, signal) : undefined),
+    async signal => (hasSelection ? previewJob<ErasureJob>('erasures', request, signal) : undefined),
     [request],
     ON_REQUEST,
   );
   return (
     <Dialog
-      title={`Erase from ${table}?`}
+      title={`Erase from ${scope}?`}
       action="Erase"
       isDestructive
-      isReady={preview !== undefined && typed === table}
+      isReady={preview !== undefined && typed === scope}
       onClose={onClose}
       onAction={writer =>
-        writer.start({ table: 'erasures', title: `Erasure from ${table}`, row: request }).then(onStarted)
+        writer.start({ table: 'erasures', title: `Erasure from ${scope}`, row: request }).then(onStarted)
       }
     >
       <p>This deletes the rows with all their earlier versions. No undo or restore returns them.</p>
       {!given && (
+        <Choice
+          label="Selection"
+          value={by}
+          onChange={setBy}
+          options={[
+            ['keys', 'By key'],
+            ['table', 'By field'],
+            ['database', 'In all tables'],
+          ]}
+        />
+      )}
+      {by !== 'keys' && <WhereField label="Rows where" value={where} onChange={setWhere} />}
+      {!given && by === 'keys' && (
         <Field label="Primary keys" hint={'One per line. 42 is a number, and "42" is a string.'}>
           <textarea name="keys" autoFocus rows={3} value={text} onInput={event => setText(event.currentTarget.value)} />
         </Field>
@@ -77,7 +96,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
           checked={copies}
           onChange={event => setCopies(event.currentTarget.checked)}
         />
-        Also in copies that restores and undos made of this table
+        Also in copies that restores and undos made of {by === 'database' ? 'these tables' : 'this table'}
       </label>
       <label class="check">
         <input
@@ -91,7 +110,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
         />
         Purge the bytes now, with the history of all tables
       </label>
-      {keys.length > 0 && (
+      {hasSelection && (
         <div class="card preview" aria-live="polite">
           <h3>Preview</h3>
           {isLoading && <p class="muted">Reading the history …</p>}
@@ -100,7 +119,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
           {preview && <Omissions job={preview} />}
         </div>
       )}
-      <Field label={`Type ${table} to confirm`}>
+      <Field label={`Type ${scope} to confirm`}>
         <input name="confirm" autoComplete="off" value={typed} onInput={event => setTyped(event.currentTarget.value)} />
       </Field>
     </Dialog>

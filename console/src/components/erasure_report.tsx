@@ -29,6 +29,7 @@ export function ErasureReport({ job, keys = [] }: { job: ErasureJob; keys?: unkn
           <strong>{describeErased(job)}</strong>
         </p>
       )}
+      {job.dry_run && job.where && <p>The conditions select {plural(job.key_count, 'key')}.</p>}
       {job.warnings.map(warning => (
         <div class="bad" key={warning}>
           <Message text={warning} />

@@ -5,6 +5,7 @@ import { useRef } from 'preact/hooks';
 import { count, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
 import { type Range } from '../state/activity';
+import { formatTag } from '../state/selectors';
 import { isUndo, undoneQueries } from '../state/undos';
 import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
 import { useRovingFocus } from './roving_focus';
@@ -85,7 +86,7 @@ export function Marks({ writes, view, width }: { writes: LargeWriteRow[]; view: 
             style={{ left: `${(100 * x) / width}%` }}
             href={urlOf(write.query)}
             aria-label={[label, description].filter(Boolean).join(', ')}
-            title={`${description}\n${write.text}`}
+            title={[description, write.text, ...Object.entries(write.tags ?? {}).map(formatTag)].join('\n')}
           >
             {label && <span>{label}</span>}
           </a>

@@ -10,6 +10,16 @@ export const Message = ({ text }: { text: string }) => (
   </pre>
 );
 
+export const Notes = ({ texts = [] }: { texts: string[] | undefined }) => (
+  <>
+    {texts.map(text => (
+      <div class="note" key={text}>
+        <Message text={text} />
+      </div>
+    ))}
+  </>
+);
+
 /** Shows an error, if there is one. If it has left old data behind, what follows it is faded. */
 export function ErrorMessage({ error }: { error: Error | undefined }) {
   if (error === undefined) return null;

@@ -14,7 +14,8 @@ import { type Followed, dismiss } from '../state/jobs';
 import { hrefNow } from '../state/route';
 import { urlOf } from '../state/writes';
 import { ErasureReport } from './erasure_report';
-import { ErrorMessage, Message } from './message';
+import { ErrorMessage, Notes } from './message';
+import { UntouchedRows } from './selectors';
 
 /** The time that a good drill needed for its slowest restore, without its checks. Undefined for other jobs. */
 export function restoreSeconds(job: JobDocument | EventRow): number | undefined {
@@ -31,11 +32,8 @@ function omissionsOf(job: JobDocument): string[] {
 
 export const Omissions = ({ job }: { job: JobDocument }) => (
   <>
-    {omissionsOf(job).map(text => (
-      <div class="note" key={text}>
-        <Message text={text} />
-      </div>
-    ))}
+    <Notes texts={omissionsOf(job)} />
+    <UntouchedRows of={job as RestoreJob} />
   </>
 );
 
@@ -64,24 +62,44 @@ function Undone({ of: { id, end }, job }: { of: Followed; job: UndoJob }) {
   );
 }
 
+export function totalEffects({ effects = [] }: RestoreJob): Record<'inserted' | 'changed' | 'deleted', number> {
+  const total = (kind: 'inserted' | 'changed' | 'deleted'): number => effects.reduce((sum, one) => sum + one[kind], 0);
+  return { inserted: total('inserted'), changed: total('changed'), deleted: total('deleted') };
+}
+
 function Restored({ of: { id, end }, job }: { of: Followed; job: RestoreJob }) {
+  const reversal = job.query && (
+    <a href={urlOf(job.query)} onClick={() => dismiss(id)}>
+      View or reverse the restore
+    </a>
+  );
   if (end !== 'successful' && !job.incomplete?.length)
-    return <p>{job.into ? `What was written to ${job.into} stays.` : 'No table was replaced or created.'}</p>;
+    return job.rewritten && reversal ? (
+      <p>The rows that it has written stay. {reversal}</p>
+    ) : (
+      <p>{job.into ? `What was written to ${job.into} stays.` : 'No table was replaced or created.'}</p>
+    );
   return (
     <>
-      <p>
-        {plural(job.restored.length, 'table')} restored{job.into && ` in ${job.into}`}.
-      </p>
+      {job.rewritten ? (
+        <p>
+          Rows:{' '}
+          {Object.entries(totalEffects(job))
+            .map(([kind, rows]) => `${count(rows)} ${kind}`)
+            .join(', ')}
+          . {reversal}
+        </p>
+      ) : (
+        <p>
+          {plural(job.restored.length, 'table')} restored{job.into && ` in ${job.into}`}.
+        </p>
+      )}
       {job.restored.map(name => (
         <a key={name} href={hrefNow(['data', ...name.split('.')])} onClick={() => dismiss(id)}>
           {name}
         </a>
       ))}
-      {job.warnings?.map(warning => (
-        <div class="note" key={warning}>
-          <Message text={warning} />
-        </div>
-      ))}
+      <Notes texts={job.warnings} />
     </>
   );
 }

@@ -5,10 +5,12 @@ import { previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
 import { loadCatalog, namesIn } from '../state/catalog';
 import type { RestoreJob } from '../reql/rows';
+import { whereOf } from '../state/selectors';
 import { Choice, Dialog, Field } from './controls';
 import { Gaps } from './gaps';
-import { ErrorMessage } from './message';
-import { Omissions } from './outcomes';
+import { ErrorMessage, Notes } from './message';
+import { Omissions, totalEffects } from './outcomes';
+import { WhereField } from './selectors';
 
 /** to: the recovery target. names: "db" or "db.table"; empty means everything. all: the names to choose from; by
  *  default, all that existed at the viewed time. */
@@ -36,13 +38,16 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
     async signal => initial.all ?? namesIn(await loadCatalog(false, signal)),
     [initial.to],
   );
-  const [where, setWhere] = useState<'beside' | 'replace'>('beside');
+  const [destination, setDestination] = useState<'beside' | 'replace'>('beside');
   const ms = initial.title ? NaN : Date.parse(initial.to); // browsers find a date in almost any text
   const [suffix, setSuffix] = useState(`_${stamp(ms)}`);
+  const [where, setWhere] = useState('');
   const request = {
     to: initial.to,
     ...(name ? { [name.includes('.') ? 'tables' : 'databases']: [name] } : {}),
-    ...(where === 'replace' ? { replace: true } : { [name.includes('.') ? 'table_suffix' : 'db_suffix']: suffix }),
+    ...(destination === 'replace'
+      ? { replace: true, ...whereOf(where) }
+      : { [name.includes('.') ? 'table_suffix' : 'db_suffix']: suffix }),
   };
   const { value, error, isLoading, reload } = useQuery(
     signal => previewJob<RestoreJob>('restores', request, signal),
@@ -51,20 +56,13 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
   );
   const plan = isLoading || error ? undefined : value;
   const title = initial.title ?? `Restore to ${formatTime(ms, true)}`;
-  const sums = (plan?.effects ?? []).reduce(
-    (sum, one) => ({
-      inserted: sum.inserted + one.inserted,
-      changed: sum.changed + one.changed,
-      deleted: sum.deleted + one.deleted,
-    }),
-    { inserted: 0, changed: 0, deleted: 0 },
-  );
+  const sums = plan && totalEffects(plan);
   return (
     <Dialog
       title={title}
       onClose={onClose}
-      action={where === 'replace' ? 'Replace' : 'Restore'}
-      isDestructive={where === 'replace'}
+      action={destination === 'replace' ? 'Replace' : 'Restore'}
+      isDestructive={destination === 'replace'}
       isReady={plan !== undefined}
       // A time is restored at the log index that was previewed. The other target, a drop, names its index.
       onAction={writer =>
@@ -89,15 +87,15 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
         <span>Destination</span>
         <Choice
           label="Destination"
-          value={where}
-          onChange={setWhere}
+          value={destination}
+          onChange={setDestination}
           options={[
             ['beside', 'New tables'],
             ['replace', 'In place'],
           ]}
         />
       </div>
-      {where === 'beside' && (
+      {destination === 'beside' && (
         <Field label="Name suffix" hint={name ? `${name}${suffix}` : 'Appended to each database name.'}>
           <input
             value={suffix}
@@ -107,12 +105,16 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
           />
         </Field>
       )}
+      {destination === 'replace' && !initial.title && (
+        <WhereField label="Only rows where" value={where} onChange={setWhere} />
+      )}
       <div class="card" aria-live="polite">
         <h3>Preview</h3>
         {!plan && !error && <p class="muted">Counting …</p>}
         <ErrorMessage error={error && withOwnAdvice(error)} />
         {plan && <Omissions job={plan} />}
-        {plan && (
+        <Notes texts={plan?.warnings} />
+        {plan && sums && (
           <p>
             Rows to insert: <strong>{count(sums.inserted)}</strong>, to change: <strong>{count(sums.changed)}</strong>,
             to delete: <strong>{count(sums.deleted)}</strong>.{' '}

@@ -16,6 +16,7 @@ import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
 import { Icon } from './icons';
 import { ErrorMessage } from './message';
 import { useRovingFocus } from './roving_focus';
+import { Tags } from './selectors';
 
 export interface Version extends VersionRow {
   row: Row | null;
@@ -80,6 +81,7 @@ function Item({
           {version.text}
         </code>
       )}
+      <Tags of={version.tags} />
       {version.gap && <Pill>earlier changes may be missing</Pill>}
       {change === 'changed' && before && (
         <FieldList changes={fieldChanges(old, version.row)} limit={isChosen ? 100 : 4} act={onRevert && revertChange} />

@@ -1,9 +1,10 @@
 import { useEffect, useState } from 'preact/hooks';
-import { Choice, Empty } from '../components/controls';
+import { Choice, Empty, Field } from '../components/controls';
 import { EraseDialog } from '../components/erase';
 import { ErrorMessage, Message } from '../components/message';
 import { RestoreDialog, type RestoreRequest } from '../components/restore';
 import { SearchProgress } from '../components/log_search';
+import { SelectorInput } from '../components/selectors';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
 import { Undrop, describeDrop, describeOlder, useDropped } from '../data/dropped';
@@ -126,7 +127,8 @@ function Past() {
           label="Mode"
           value={mode}
           onChange={next =>
-            next !== mode && setParams(next === 'two' ? { from: iso(at ?? start), at: null } : { from: null })
+            next !== mode &&
+            setParams(next === 'two' ? { from: iso(at ?? start), at: null } : { from: null, where: null })
           }
           options={[
             ['one', 'Point in time'],
@@ -159,6 +161,9 @@ function Past() {
           <div class="row wrap">
             <TimeField label="From" value={start} onChange={setFrom} />
             <TimeField label="To" value={at ?? high} onChange={ms => viewAt(ms >= high ? null : iso(ms))} />
+            <Field label="Only rows where">
+              <SelectorInput name="where" />
+            </Field>
             {at !== null && (
               <button class="button" style={{ alignSelf: 'end' }} onClick={() => viewAt(null)}>
                 To now

@@ -1,6 +1,7 @@
 // The queries that are running now, each with a button that cancels it.
 import { useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
+import { Tags } from '../components/selectors';
 import { seconds } from '../format';
 import { Dialog } from '../components/controls';
 import type { QueryJobRow } from '../reql/rows';
@@ -62,7 +63,7 @@ export function Running() {
               <tr key={one.id[1]}>
                 <td class="whole">
                   <code class="query-text" title={one.info.query}>
-                    {one.info.query}
+                    {one.info.label && `${one.info.label}: `} {one.info.query}
                   </code>
                 </td>
                 <td>
@@ -70,6 +71,7 @@ export function Running() {
                   <span class="muted">
                     from {one.info.client_address}:{one.info.client_port} on {one.servers.join(', ')}
                   </span>
+                  <Tags of={one.info.tags} />
                 </td>
                 <td class="right nowrap">{seconds(one.duration_sec)}</td>
                 <td class="right">

@@ -490,6 +490,7 @@ export interface LargeWriteRow {
   inserted: number;
   changed: number;
   deleted: number;
+  tags?: Record<string, string>;
 }
 
 export interface LargestQuery {

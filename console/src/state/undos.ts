@@ -11,11 +11,11 @@ type Done = Pick<
   UndoJob,
   'id' | 'state' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'
 > &
-  Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields'>;
+  Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields' | 'where' | 'tags'>;
 
 const isPartial = (undo: Done): boolean =>
   [undo.tables, undo.keys, undo.only_fields, undo.ignore_fields].some(list => list.length) ||
-  (undo.queries.length > 0 && Boolean(undo.since ?? undo.until ?? undo.address));
+  (undo.queries.length > 0 && Boolean(undo.since ?? undo.until ?? undo.address ?? undo.where ?? undo.tags));
 
 /** Successful undos that covered their queries completely, newest first. */
 export const done = signal<Done[]>([]);
@@ -40,6 +40,8 @@ export async function loadUndos(): Promise<void> {
         'since',
         'until',
         'address',
+        'where',
+        'tags',
       )
       .orderBy(r.desc('finished')),
   );

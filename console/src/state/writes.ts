@@ -6,7 +6,13 @@ import type { LargeWriteRow } from '../reql/rows';
 export type WriteQuery = Omit<LargeWriteRow, 'times' | 'is_routine'>;
 
 /** The link to a query's undo page. It drops the viewed time. */
-export const urlOf = (query: string): string => `#/time/${encodeURIComponent(query)}`;
+export function urlOf(query: string, selectors: Record<string, string> = {}): string {
+  const search = new URLSearchParams(selectors).toString();
+  return `#/time/${encodeURIComponent(query)}${search && `?${search}`}`;
+}
+
+/** The path segment of the undo page, in place of query IDs, for all writes that its selectors match. */
+export const SELECTED = 'selected';
 
 export const labelOf = (user: string): string => user || 'An unknown user';
 

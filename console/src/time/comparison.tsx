@@ -1,6 +1,7 @@
 // The differences between two points in time, by table, row and field.
 import { useEffect, useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
+import { Uncovered } from '../components/selectors';
 import { count, plural, formatTime } from '../format';
 import { Pill } from '../components/controls';
 import { Changes } from '../components/document';
@@ -12,18 +13,25 @@ import type { DiffReport, TableReport } from '../reql/rows';
 import { ON_REQUEST, useQuery } from '../state/query';
 import { closeDocument, openDocument, opened } from '../state/open_document';
 import { hrefNow } from '../state/route';
+import { paramsOf, whereOf } from '../state/selectors';
 import { shippedIndex } from '../state/server';
 
 const QUICK_MS = 2000;
 const ROWS = 50;
 
-function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
+/** Leaves out the conditions for other tables. */
+function whereIn(table: string, text: string | undefined): { where?: string[] } {
+  const where = whereOf(text).where?.filter(one => (/^([\w-]+\.[\w-]+):.*=/s.exec(one)?.[1] ?? table) === table);
+  return where ? { where } : {};
+}
+
+function Rows({ diff, table, where }: { diff: DiffReport; table: TableReport; where: string | undefined }) {
   const [page, setPage] = useState(0);
   const name = table.after ?? table.before!;
   const key = [
     `index:${diff.from.log_index}`,
     `index:${diff.to.log_index}`,
-    { tables: [name], rows: true, skip: page * ROWS, limit: ROWS },
+    { tables: [name], rows: true, skip: page * ROWS, limit: ROWS, ...whereIn(name, where) },
   ];
   const { value, error, isLoading } = useQuery(
     signal => search<DiffReport>('differences', key, signal),
@@ -75,14 +83,15 @@ function Rows({ diff, table }: { diff: DiffReport; table: TableReport }) {
 }
 
 export function Comparison({ from, to }: { from: number; to: number | null }) {
+  const { where } = paramsOf('where');
   const ends = [iso(from), to === null ? 'latest' : iso(to)];
   const { value, error, isLoading, reload } = useQuery(
     async signal => {
       const began = Date.now();
-      const report = await search<DiffReport>('differences', [...ends, { limit: 0 }], signal);
+      const report = await search<DiffReport>('differences', [...ends, { limit: 0, ...whereOf(where) }], signal);
       return { ...report, loadedMs: began, isQuick: Date.now() - began < QUICK_MS };
     },
-    ends,
+    [ends, where],
     ON_REQUEST,
   );
   // A quick comparison with the present is reloaded when more of the log has been archived.
@@ -108,7 +117,8 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
       {isLoading && !value && <p class="muted">Comparing …</p>}
       <SearchProgress table="differences" />
       <Gaps gaps={value?.not_in_step} />
-      {value && !value.tables.length && <p>No table differs between these two times.</p>}
+      <Uncovered tables={value?.uncovered} />
+      {value && !value.tables.length && <p>No {where ? 'selected row' : 'table'} differs between these two times.</p>}
       {value && value.tables.length > 0 && (
         <div class="scroll">
           <table class="plain stacks">
@@ -147,7 +157,7 @@ export function Comparison({ from, to }: { from: number; to: number | null }) {
                   isOpen && (
                     <tr key={`${name} rows`}>
                       <td colSpan={4} class="whole">
-                        <Rows diff={value} table={table} />
+                        <Rows key={where} diff={value} table={table} where={where} />
                       </td>
                     </tr>
                   ),

@@ -1,5 +1,6 @@
 // Lists the queries that changed or deleted most rows, including those that do not fit on the time bar.
 import { useState } from 'preact/hooks';
+import { Tags } from '../components/selectors';
 import { plural, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
 import { isActivityLoading } from '../state/activity';
@@ -47,6 +48,7 @@ export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
                 {write.queries > 1 && <span class="muted"> · {plural(write.queries, 'query', 'queries')}</span>}
                 {write.times > 1 && <span class="muted"> · {plural(write.times, 'time')} on that day</span>}
                 <code class="muted truncate">{write.text}</code>
+                <Tags of={write.tags} />
               </div>
             </li>
           ))}

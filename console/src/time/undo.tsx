@@ -2,22 +2,26 @@
 import { useRef, useState } from 'preact/hooks';
 import { ActionButton } from '../components/action';
 import { JobView, useJobAt } from '../components/jobs';
-import { ErrorMessage, Message } from '../components/message';
+import { search } from '../components/log_search';
+import { ErrorMessage, Notes } from '../components/message';
 import { Omissions } from '../components/outcomes';
+import { SelectorInput, Tags } from '../components/selectors';
+import { iso } from '../components/strip';
 import { plural, msOf, formatTime } from '../format';
 import { Field, Meter } from '../components/controls';
 import { download } from '../components/download';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
-import type { UndoJob } from '../reql/rows';
+import type { UndoJob, UndoneQuery, WritesReport } from '../reql/rows';
 import type { Action } from '../state/actions';
 import { openBranch } from '../state/branch';
 import { dismiss, previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
-import { href } from '../state/route';
+import { href, query } from '../state/route';
 import { closeDocument, opened } from '../state/open_document';
+import { listOf, paramsOf, tagsOf, whereOf } from '../state/selectors';
 import { conflictLines, loadUndos, sumOf, undoneQueries } from '../state/undos';
-import { describeAddresses, urlOf, labelOf } from '../state/writes';
+import { SELECTED, describeAddresses, labelOf, urlOf } from '../state/writes';
 import { type Choices, type ConflictList, Conflicts, withChosen } from './undo_conflicts';
 import { EVERYTHING, Fields, type Selection, isChecked, requestOf } from './undo_fields';
 import { SampleRows } from './undo_rows';
@@ -70,40 +74,60 @@ function omissionsOf(job: UndoJob): string[] {
   ];
 }
 
-/** Returns a preview with the request that carries it out. That ends where the server ended the preview's period. */
+/** Returns a preview with the request that carries it out. That has the period as the server fixed it for the preview. */
 async function previewUndo(
   request: Record<string, unknown>,
   signal: AbortSignal,
   onProgress: (job: UndoJob) => void,
 ): Promise<UndoJob & { request: Record<string, unknown> }> {
   const job = await previewJob<UndoJob>('undos', request, signal, onProgress);
-  return {
-    ...job,
-    request: { ...request, ...(job.until && { until: new Date(Math.round(msOf(job.until)!)).toISOString() }) },
-  };
+  const period = Object.entries({ since: job.since, until: job.until }).flatMap(([name, time]) =>
+    time ? [[name, new Date(Math.round(msOf(time)!)).toISOString()] as const] : [],
+  );
+  return { ...job, request: { ...request, ...Object.fromEntries(period) } };
 }
 
-/** name: query IDs, separated by commas. */
+/** An undo does not report the tags of its queries, so they are looked up in the query history. */
+function useTagsOf(one: UndoneQuery | undefined): Record<string, string> | undefined {
+  const key = one &&
+    openBranch === null && [iso(Date.parse(one.time) - 1), iso(Date.parse(one.until) + 1), { each: true }];
+  const { value } = useQuery(
+    async signal => (key ? search<WritesReport>('writes', key, signal) : undefined),
+    [key],
+    ON_REQUEST,
+  );
+  return value?.writes.find(write => write.query === one!.query)?.tags;
+}
+
+/** name: query IDs, separated by commas, or SELECTED. The URL's selectors narrow either. */
 export function UndoPage({ name }: { name: string }) {
   const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
   const [progress, setProgress] = useState<UndoJob>();
-  const place = `undo ${name}`;
+  const place = `undo ${name}${query.value.size ? `?${query.value}` : ''}`;
   const job = useJobAt(place);
   const done = job?.end && (job.job as UndoJob | undefined);
   const [atomic, setAtomic] = useState<boolean | null>(null);
-  const queries = name.split(',');
+  const queries = name === SELECTED ? [] : name.split(',');
+  const params = paramsOf('since', 'user', 'tables', 'where', 'tags');
+  const { where, tags, tables, ...origin } = params;
   const [selected, setSelected] = useState(EVERYTHING);
   const select = (next: Selection): void => {
     const isKept = (field: string): boolean => isChecked(field, next);
     setSelected(next);
     setChoices({ overwrite: choices.overwrite.filter(isKept), delta: choices.delta.filter(isKept) });
   };
-  const narrowing = requestOf(selected);
-  const selection = { queries, ...narrowing, ...(atomic !== null && { atomic }) };
-  const request = { ...selection, ...choices };
+  const narrowing = queries.length || where || tags ? requestOf(selected) : undefined;
+  const selection = () => ({
+    ...(queries.length ? { queries } : { since: '-1h', ...origin }),
+    ...(tables && { tables: listOf(tables) }),
+    ...whereOf(where),
+    ...tagsOf(tags),
+    ...narrowing,
+    ...(atomic !== null && { atomic }),
+  });
   const { value, error, isLoading, reload } = useQuery(
-    async signal => (job ? undefined : narrowing && previewUndo(request, signal, setProgress)),
-    [request, narrowing, job?.id],
+    async signal => (job ? undefined : narrowing && previewUndo({ ...selection(), ...choices }, signal, setProgress)),
+    [params, narrowing, atomic, choices, job?.id],
     ON_REQUEST,
   );
   const unresolved = useRef<ConflictList>(undefined);
@@ -116,9 +140,10 @@ export function UndoPage({ name }: { name: string }) {
     value ?? [job?.job as UndoJob | undefined, progress].find(one => one?.taken_back.length) ?? known.current);
   const found = plan?.taken_back[0];
   const undone = plan?.taken_back ?? [];
+  const ownTags = useTagsOf(undone.length === 1 && found!.queries === 1 ? found : undefined);
   const total = value ? value.changed + value.inserted + value.deleted : 0;
   const onExport: Action = async writer => {
-    const row = { ...(done ? request : selection), dry_run: true, keep_conflicts: true };
+    const row = { ...selection(), ...(done && choices), dry_run: true, keep_conflicts: true };
     const { id } = await writer.finish({ table: 'undos', title: 'List of conflicts', row });
     download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
   };
@@ -129,17 +154,26 @@ export function UndoPage({ name }: { name: string }) {
         <h1>
           {found ? (
             <>
-              {labelOf(found.user)} wrote {plan.more_queries ? 'over ' : ''}
+              {[...new Set(undone.map(one => labelOf(one.user)))].join(', ')} wrote {plan.more_queries ? 'over ' : ''}
               {plural(
                 undone.reduce((sum, one) => sum + one.rows, 0),
                 'row',
               )}
             </>
-          ) : (
+          ) : queries.length ? (
             `Query ${name}`
+          ) : (
+            'Undo matching writes'
           )}
         </h1>
-        {found && (
+        {found && queries.length === 0 && (
+          <p class="muted">
+            All matching writes since {formatTime(msOf(plan.since), true)}
+            {plan.user && `, by ${plan.user}`}
+            {tables && `, to ${tables}`}
+          </p>
+        )}
+        {found && queries.length > 0 && (
           <p class="muted">
             {formatTime(Date.parse(found.time), true)}
             {found.queries > 1 && ` to ${formatTime(Date.parse(found.until), true)}`}
@@ -152,7 +186,15 @@ export function UndoPage({ name }: { name: string }) {
             {[...new Set(undone.map(one => one.text || 'The query text was not recorded.'))].join('\n')}
           </pre>
         )}
+        {found && <Tags of={ownTags ?? plan.tags} />}
       </header>
+      {job === undefined && (
+        <div class="row wrap">
+          <span class="muted">Only</span>
+          <SelectorInput name="where" />
+          <SelectorInput name="tags" />
+        </div>
+      )}
       {earlier && !job && (
         <p class="note">
           <Icon name="check" />
@@ -162,12 +204,7 @@ export function UndoPage({ name }: { name: string }) {
           {earlier.undo && <a href={urlOf(earlier.undo)}>View or reverse the undo</a>}
         </p>
       )}
-      {outcome &&
-        omissionsOf(outcome).map(warning => (
-          <div class="note" key={warning}>
-            <Message text={warning} />
-          </div>
-        ))}
+      {outcome && <Notes texts={omissionsOf(outcome)} />}
       {value && <Omissions job={value} />}
       <ErrorMessage error={error} />
       {job === undefined ? (

@@ -1,16 +1,18 @@
 // The query history: recent write queries with their users, each linked to its undo page.
 import { ErrorMessage } from '../components/message';
+import { SelectorInput, Tags, Uncovered } from '../components/selectors';
 import { plural, msOf, formatTime } from '../format';
 import { Empty } from '../components/controls';
 import { SearchProgress, search } from '../components/log_search';
 import type { WriteRow, WritesReport } from '../reql/rows';
 import { openBranch } from '../state/branch';
 import { useQuery } from '../state/query';
-import { href, setParams, query } from '../state/route';
+import { href, setParams } from '../state/route';
+import { listOf, paramsOf, tagsOf, whereOf } from '../state/selectors';
 import { isAdmin } from '../state/server';
 import { session } from '../state/session';
 import { loadUndos, undoneQueries } from '../state/undos';
-import { urlOf, describeAddresses, describeCounts, labelOf } from '../state/writes';
+import { SELECTED, describeAddresses, describeCounts, labelOf, urlOf } from '../state/writes';
 
 /** The path segment of this page, in place of a query ID. */
 export const WRITES = 'writes';
@@ -23,8 +25,6 @@ const SPANS = [
   ['-7d', 'The last week'],
 ] as const;
 
-const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
-
 function describeChange({ change, what, name }: WriteRow['changes'][number]): string {
   if (OF_TABLE.has(what)) return `${change} the ${what} of ${name}`;
   return OF_DATA.has(what) ? `${change} ${what} ${name}` : `${change} ${name} in ${what}`;
@@ -34,6 +34,7 @@ function Line({ write }: { write: WriteRow }) {
   const isOfRows = write.inserted + write.changed + write.deleted > 0;
   const mayUndo = isAdmin.value || write.user === session.value?.user;
   const { largest, variants } = write;
+  const selectors = paramsOf('where', 'tags');
   const changes = write.changes.map(describeChange).join(', ');
   return (
     <li>
@@ -42,7 +43,7 @@ function Line({ write }: { write: WriteRow }) {
         {isOfRows && !mayUndo ? (
           `${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}`
         ) : isOfRows ? (
-          <a href={urlOf(write.query)}>
+          <a href={urlOf(write.query, selectors)}>
             {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
           </a>
         ) : (
@@ -55,8 +56,11 @@ function Line({ write }: { write: WriteRow }) {
           {undoneQueries.value.has(write.query) && ' · undone'}
         </span>
         <code class="muted">{write.text}</code>
+        <Tags of={write.tags} />
         {largest && (
-          <a href={mayUndo ? urlOf(largest.query) : undefined}>Largest query: {plural(largest.rows, 'row')}</a>
+          <a href={mayUndo ? urlOf(largest.query, selectors) : undefined}>
+            Largest query: {plural(largest.rows, 'row')}
+          </a>
         )}
         {variants && (
           <span class="muted">
@@ -71,20 +75,20 @@ function Line({ write }: { write: WriteRow }) {
 }
 
 export function WritesPage() {
-  const param = (name: string): string => query.value.get(name) ?? '';
-  const since = param('since') || '-1h',
-    user = param('user'),
-    tables = param('tables');
+  const params = paramsOf('since', 'user', 'tables', 'where', 'tags');
+  const { since = '-1h', user, tables, where, tags } = params;
   useQuery(loadUndos, []);
-  const options = {
-    limit: SHOWN,
-    fold: true,
-    ...(user ? { user } : {}),
-    ...(tables ? { tables: listOf(tables) } : {}),
-  };
   const { value, error, isLoading, reload } = useQuery(
-    signal => search<WritesReport>('writes', [since, 'latest', options], signal),
-    [since, options],
+    async signal => {
+      const filter = {
+        ...(user && { user }),
+        ...(tables && { tables: listOf(tables) }),
+        ...whereOf(where),
+        ...tagsOf(tags),
+      };
+      return search<WritesReport>('writes', [since, 'latest', { limit: SHOWN, fold: !tags, ...filter }], signal);
+    },
+    [params],
   );
   return (
     <div class="page">
@@ -103,22 +107,10 @@ export function WritesPage() {
             </option>
           ))}
         </select>
-        <input
-          type="search"
-          aria-label="User"
-          placeholder="User"
-          value={user}
-          onChange={event => setParams({ user: event.currentTarget.value || null })}
-        />
-        <input
-          type="search"
-          class="grow"
-          style={{ minWidth: '240px' }}
-          aria-label="Tables"
-          placeholder="Tables, such as shop.items"
-          value={tables}
-          onChange={event => setParams({ tables: event.currentTarget.value || null })}
-        />
+        <SelectorInput name="user" />
+        <SelectorInput name="tables" />
+        <SelectorInput name="where" />
+        <SelectorInput name="tags" />
         <button class="button" disabled={isLoading} onClick={reload}>
           Refresh
         </button>
@@ -126,6 +118,12 @@ export function WritesPage() {
       <ErrorMessage error={error} />
       {!value && isLoading && <p class="muted">Reading the log …</p>}
       <SearchProgress table="writes" />
+      <Uncovered tables={value?.uncovered} />
+      {!!value?.writes.length && (where ?? tags) && (
+        <a class="button" style={{ alignSelf: 'start' }} href={urlOf(SELECTED, { ...params, since })}>
+          Undo {isAdmin.value ? 'all' : 'your'} matching writes …
+        </a>
+      )}
       {value && !value.writes.length && <Empty title="No writes" />}
       {value && value.writes.length > 0 && (
         <ul class="card list writes">

@@ -22,7 +22,7 @@ import { hoistVariables, runBlock } from './statements';
 type Call = js.CallExpression | js.OptionalCallExpression;
 type FunctionNode = js.FunctionDeclaration | js.FunctionExpression | js.ArrowFunctionExpression;
 
-const RUN_OPTIONS = ['array_limit', 'at', 'atomic', 'durability', 'query_label', 'read_mode'];
+const RUN_OPTIONS = ['array_limit', 'at', 'atomic', 'durability', 'query_label', 'read_mode', 'tags'];
 /** The `conn` of a script. */
 export const CONNECTION = Object.freeze({ close: () => undefined });
 

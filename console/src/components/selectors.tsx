@@ -1,0 +1,94 @@
+// The tags of a query, the inputs that select one customer or one request, and what their conditions leave out.
+import { plural } from '../format';
+import type { RestoreJob } from '../reql/rows';
+import { openBranch } from '../state/branch';
+import { query, setParams } from '../state/route';
+import { formatTag } from '../state/selectors';
+import { Field } from './controls';
+
+const SHOWN_ROWS = 20;
+const INPUTS = {
+  where: ['Rows where', 'Rows, such as tenant_id=t7'],
+  tags: ['Tags', 'Tags, such as request=9f31'],
+  tables: ['Tables', 'Tables, such as shop.items'],
+  user: ['User', 'User'],
+} as const;
+
+/** Each tag links to the writes that have it. */
+export function Tags({ of: tags = {} }: { of: Record<string, string> | undefined }) {
+  const words = Object.entries(tags).map(formatTag).sort();
+  return words.length === 0 ? null : (
+    <span class="tags">
+      {words.map(word => (
+        <a
+          class="pill"
+          key={word}
+          href={openBranch === null ? `#/time/writes?${new URLSearchParams({ since: '-7d', tags: word })}` : undefined}
+        >
+          {word}
+        </a>
+      ))}
+    </span>
+  );
+}
+
+/** Edits a parameter of the URL. */
+export const SelectorInput = ({ name }: { name: keyof typeof INPUTS }) => (
+  <input
+    type="search"
+    class="selector"
+    spellcheck={false}
+    autoCapitalize="off"
+    aria-label={INPUTS[name][0]}
+    placeholder={INPUTS[name][1]}
+    value={query.value.get(name) ?? ''}
+    onChange={event => setParams({ [name]: event.currentTarget.value || null })}
+  />
+);
+
+export const WhereField = (props: { label: string; value: string; onChange: (text: string) => void }) => (
+  <Field
+    label={props.label}
+    hint="Such as tenant_id=t7 app.tenants:id=t7. A row must meet one condition for its table."
+  >
+    <input
+      name="where"
+      autoComplete="off"
+      autoCapitalize="off"
+      spellcheck={false}
+      value={props.value}
+      onInput={event => props.onChange(event.currentTarget.value)}
+    />
+  </Field>
+);
+
+function RowList({ title, rows, total }: { title: string; rows: string[]; total: number }) {
+  const shown = rows.slice(0, SHOWN_ROWS);
+  return total === 0 ? null : (
+    <p class="wraps">
+      {title}: {shown.join(', ')}
+      {total > shown.length && ` and ${plural(total - shown.length, 'more row', 'more rows')}`}.
+    </p>
+  );
+}
+
+export const UntouchedRows = ({ of: report }: { of: RestoreJob }) => (
+  <>
+    <RowList
+      title="Moved"
+      rows={report.moved?.map(one => `${one.table} ${JSON.stringify(one.key)}`) ?? []}
+      total={report.moved_rows ?? 0}
+    />
+    <RowList
+      title="Refused"
+      rows={report.refused?.map(one => `${one.table} ${JSON.stringify(one.key)} (${one.constraint})`) ?? []}
+      total={report.refused_rows ?? 0}
+    />
+  </>
+);
+
+/** For reports. A job says this in its warnings. */
+export const Uncovered = ({ tables = [] }: { tables: string[] | undefined }) =>
+  tables.length === 0 ? null : (
+    <p class="muted wraps">No condition covers {tables.join(', ')}, whose rows lack the field.</p>
+  );
