@@ -167,7 +167,7 @@ class _ActivityCounter:
                         self._count_entry(entry)
             self.until_ms = scan.walk.time_ms
 
-    def row(self, large: LargeGroup, tags: Tags | msgspec.UnsetType) -> LargeWriteRow:
+    def row(self, large: LargeGroup, tags: Tags | msgspec.UnsetType = msgspec.UNSET) -> LargeWriteRow:
         group, origin = large.group, large.group.origin
         name, tables = str(group.unlimited_id), sorted({self._names[table_id] for table_id in group.tables})
         inserted, changed, deleted = total_rows(group.tables.values())
