@@ -7,8 +7,10 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError
 
+from integration.kit.faults.patches import patched
 from integration.kit.replication import rewinddb
-from integration.kit.vaults import SYSTEM, add_vault, done, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
+from rewinddb.app.server_process import COMMAND
 
 pytestmark = pytest.mark.own_vaults
 
@@ -167,3 +169,33 @@ def test_any_user_can_resolve_recovery_target(start):
     for wrong in ("yesterday", 5, "before-drop:test.never"):
         with pytest.raises(ReqlOpFailedError):
             SYSTEM.table("recovery_targets").get(wrong).run(conn)
+
+
+@pytest.mark.not_deployed("it alters its server")
+def test_diff_and_history_follow_a_table_through_restores_that_copy_it(start):
+    def counts(since):
+        tables = SYSTEM.table("differences").get([since, "latest", ["test.prices"]])["tables"].run(conn)
+        return [[table[kind] for kind in ("inserted", "deleted", "changed")] for table in tables]
+
+    def versions(key):
+        return SYSTEM.table("history").get(["test", "prices", key])["versions"].run(conn)
+
+    with start(command=patched(COMMAND, "copied_restores")).connect() as conn:
+        prices = r.table("prices")
+        r.table_create("prices").run(conn)
+        prices.insert([{"id": key, "price": 10} for key in range(20)]).run(conn)
+        good, uuids = moment(conn), set()
+        for _ in range(2):  # the second restore finds the first table's UUID free
+            uuids.add(prices.config()["id"].run(conn))
+            prices.get(1).update({"price": 0}).run(conn)
+            prices.get(2).delete().run(conn)
+            bad = moment(conn)
+            done(conn, "restores", to=good, table="test.prices", replace=True)
+            assert (counts(good), counts(bad)) == ([], [[1, 0, 1]])
+        assert len(uuids) == 2
+        assert [one["change"] for one in versions(0)] == ["created"]
+        assert [one["change"] for one in versions(2)] == ["created", "deleted", "created", "deleted", "created"]
+        assert [(one["row"]["price"], one["user"]) for one in versions(1)] == [
+            (price, "admin") for price in (10, 0, 10, 0, 10)
+        ]
+        assert {one["table_id"] for one in versions(1)} == {prices.config()["id"].run(conn)}
