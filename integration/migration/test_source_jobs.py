@@ -182,7 +182,7 @@ def test_undo_of_a_period_selects_fields_and_keeps_later_writes(proxy, there, sh
     assert proxy.url in proxy.cli(*undo, "--dry-run")
     assert rows(there, orders) == damaged
 
-    output = proxy.cli(*undo, "--field", "price", "--field", "prise", "--conflicts", tmp_path / "conflicts")
+    output = proxy.cli(*undo, "--field", "price", "--field", "prise", "--conflicts", tmp_path / "conflicts", expect=1)
     assert "`prise`" in output and json.loads((tmp_path / "conflicts").read_text())["now"] == 35
     expected = [{"id": n, "price": 10, "stock": 95, "note": "bad"} for n in range(1, 20)]
     expected[0] |= {"price": 35, "stock": 94}

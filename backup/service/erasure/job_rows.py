@@ -37,81 +37,89 @@ def scrub_jobs(
 
     The undos of `purged_table_ids` also lose their query texts and field names, which may hold personal data.
     """
-    named = [(_names(tables), {one.table_id for one in tables}, keys) for tables, keys in erasures]
+    erased = _Erased(erasures)
+    for erasure in ERASURES.all(catalog).values():
+        if erasure.moved and (moved := erased.without_erased(erasure.moved)) != erasure.moved:
+            yield ERASURES.put(catalog, erasure.id, replace(erasure, moved=moved))
+    for undo in UNDOS.all(catalog).values():
+        new = replace(
+            undo, returned=erased.scrub_samples(undo.returned), conflicts=erased.scrub_samples(undo.conflicts)
+        )
+        new = replace(new, written_values=[one for one in undo.written_values if not erased.keys_in([one.table])])
+        if undo.state not in ACTIVE:
+            done, table_ids = undo.done, () if undo.into else undo.table_ids or ()
+            if done is not None and erased.has(key_from_bytes(bytes.fromhex(done[1])), (), table_ids):
+                done = None
+            tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
+            new = replace(new, keys=erased.scrub_keys(undo.keys, tables, table_ids), done=done)
+            new = _without_values(new) if erased.keys_in(tables) else new
+            if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):
+                new = _without_texts(new)
+        if (new := erased.scrub_where(new, undo.tables)) != undo:
+            yield UNDOS.put(catalog, undo.id, new)
+    for restore in RESTORES.all(catalog).values():
+        scrubbed = erased.scrub_where(restore, [*restore.databases, *restore.tables, *restore.restored])
+        if restore.refused:
+            scrubbed = replace(scrubbed, refused=erased.without_erased(restore.refused))
+        if restore.keys and restore.state not in ACTIVE:
+            tables = [*restore.tables, *restore.restored, *restore.renames.values()] if restore.tables else []
+            scrubbed = replace(scrubbed, keys=erased.scrub_keys(restore.keys, tables))
+            if restore.not_there:
+                scrubbed = replace(scrubbed, not_there=erased.scrub_keys(restore.not_there, tables))
+        if scrubbed != restore:
+            yield RESTORES.put(catalog, restore.id, scrubbed)
 
-    def erased_in(tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[KeyDigests]:
+
+class _Erased:
+    """Recognizes what the rows of jobs must no longer show."""
+
+    def __init__(self, erasures: Iterable[tuple[Sequence[TableRecord], KeyDigests]]) -> None:
+        self._named = [(_names(tables), {one.table_id for one in tables}, keys) for tables, keys in erasures]
+
+    def keys_in(self, tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[KeyDigests]:
         """`tables` has the names of tables or databases; none stands for all.
 
         The erasure of a whole table has every key, so it spares a job that is known to have other `table_ids`.
         """
         return [
             keys
-            for names, ids, keys in named
+            for names, ids, keys in self._named
             if not tables or names is None or names & {*tables}
             if keys.digests or not table_ids or not ids.isdisjoint(table_ids)
         ]
 
-    def is_erased(key: Any, tables: Sequence[str], table_ids: Sequence[int] = ()) -> bool:
+    def has(self, key: Any, tables: Sequence[str], table_ids: Sequence[int] = ()) -> bool:
         try:
             encoded = primary_key_bytes(key)
         except ReqlError:  # a restore fails on an invalid key, but keeps it
             return False
-        return any(encoded in keys for keys in erased_in(tables, table_ids))
+        return any(encoded in keys for keys in self.keys_in(tables, table_ids))
 
-    def scrub_keys(listed: Sequence[Any], tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[Any]:
-        return [ERASED if is_erased(key, tables, table_ids) else key for key in listed]
+    def scrub_keys(self, listed: Sequence[Any], tables: Sequence[str], table_ids: Sequence[int] = ()) -> list[Any]:
+        return [ERASED if self.has(key, tables, table_ids) else key for key in listed]
 
-    def shows_erased(sample: FieldSample) -> bool:
+    def shows_erased(self, sample: FieldSample) -> bool:
         """A conflict with a unique index also shows the key and the indexed value of the row that is in the way."""
-        return any(key is not UNSET and is_erased(key, [sample.table]) for key in (sample.key, sample.holder))
+        return any(key is not UNSET and self.has(key, [sample.table]) for key in (sample.key, sample.holder))
 
-    def scrub_samples(samples: Sequence[FieldSample]) -> list[FieldSample]:
-        return [sample for sample in samples if not shows_erased(sample)]
+    def scrub_samples(self, samples: Sequence[FieldSample]) -> list[FieldSample]:
+        return [sample for sample in samples if not self.shows_erased(sample)]
 
-    def scrub_where(job: JobT, tables: Sequence[str]) -> JobT:
+    def scrub_where(self, job: JobT, tables: Sequence[str]) -> JobT:
         """Its values may be those of an erasure's own `where`, or erased keys."""
 
         def scrubbed(text: str) -> str:
             one = Condition.parse(text)
-            is_stand_in = any(key in keys for key in one.stand_in_keys() for _, _, keys in named if keys.digests)
-            has_key = any(is_erased(json.loads(reading), tables) for reading in one.readings)
+            is_stand_in = any(key in keys for key in one.stand_in_keys() for _, _, keys in self._named if keys.digests)
+            has_key = any(self.has(json.loads(reading), tables) for reading in one.readings)
             return f"{one.subject}={ERASED}" if is_stand_in or has_key else text
 
         if job.where and job.state not in ACTIVE:
             job = replace(job, where=list(map(scrubbed, job.where)))
-        return replace(job, moved=without_erased(job.moved)) if job.moved else job
+        return replace(job, moved=self.without_erased(job.moved)) if job.moved else job
 
-    def without_erased(rows: Sequence[RowT]) -> list[RowT]:
-        return [row for row in rows if not is_erased(row.key, [row.table])]
-
-    for erasure in ERASURES.all(catalog).values():
-        if erasure.moved and (moved := without_erased(erasure.moved)) != erasure.moved:
-            yield ERASURES.put(catalog, erasure.id, replace(erasure, moved=moved))
-    for undo in UNDOS.all(catalog).values():
-        new = replace(undo, returned=scrub_samples(undo.returned), conflicts=scrub_samples(undo.conflicts))
-        new = replace(new, written_values=[one for one in undo.written_values if not erased_in([one.table])])
-        if undo.state not in ACTIVE:
-            done, table_ids = undo.done, () if undo.into else undo.table_ids or ()
-            if done is not None and is_erased(key_from_bytes(bytes.fromhex(done[1])), (), table_ids):
-                done = None
-            tables = [*undo.tables, undo.into] if undo.tables and undo.into else undo.tables
-            new = replace(new, keys=scrub_keys(undo.keys, tables, table_ids), done=done)
-            new = _without_values(new) if erased_in(tables) else new
-            if purged_table_ids and (undo.table_ids is UNSET or not purged_table_ids.isdisjoint(undo.table_ids)):
-                new = _without_texts(new)
-        if (new := scrub_where(new, undo.tables)) != undo:
-            yield UNDOS.put(catalog, undo.id, new)
-    for restore in RESTORES.all(catalog).values():
-        scrubbed = scrub_where(restore, [*restore.databases, *restore.tables, *restore.restored])
-        if restore.refused:
-            scrubbed = replace(scrubbed, refused=without_erased(restore.refused))
-        if restore.keys and restore.state not in ACTIVE:
-            tables = [*restore.tables, *restore.restored, *restore.renames.values()] if restore.tables else []
-            scrubbed = replace(scrubbed, keys=scrub_keys(restore.keys, tables))
-            if restore.not_there:
-                scrubbed = replace(scrubbed, not_there=scrub_keys(restore.not_there, tables))
-        if scrubbed != restore:
-            yield RESTORES.put(catalog, restore.id, scrubbed)
+    def without_erased(self, rows: Sequence[RowT]) -> list[RowT]:
+        return [row for row in rows if not self.has(row.key, [row.table])]
 
 
 def _without_values(undo: UndoJob) -> UndoJob:

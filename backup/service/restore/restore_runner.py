@@ -218,9 +218,8 @@ class RestoreRunner:
         catalog, maybe_yield = ports.data.catalog, ports.fibers.maybe_yield
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
-        request = replace(
-            _read_request(row, source, scratch, stored, built), present=in_place.present if in_place else None
-        )
+        present = in_place.present if in_place else None
+        request = replace(_read_request(row, source, scratch, stored, built), present=present)
         progress = _RestoreProgress(job, may_rewrite=in_place is not None)
         self._staged = NOTHING_STAGED
 
@@ -236,9 +235,7 @@ class RestoreRunner:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
             if in_place is not None and found.rewrite is not None:
-                row = await self._rewrite(
-                    in_place, _with_target(row, found, warnings), found, targets, stored, receiver
-                )
+                row = await self._rewrite(in_place, row, found, warnings, targets, stored, receiver)
                 return _Attempt(row, found, found.rewrite.read, targets, source)
             tables, stored = None, stored.only(found.stored)
             await self._in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
@@ -265,23 +262,19 @@ class RestoreRunner:
             row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
             read = await receiver.result()
             notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None, stored.stays)
+            row = _with_target(row, found, read, warnings)
             row = replace(
                 row,
-                log_index=read.log_index,
-                moment=format_time(read.time_ms) if read.time_ms else None,
-                plan=found.plan,
                 restored=[*remote.restored, *(str(target.name) for target in targets)],
                 warnings=[
                     *(remote.warnings or ()),
-                    *warnings,
-                    *found.warnings,
+                    *(row.warnings or ()),
                     *self._staged.warnings,
                     *(renaming_notices(catalog, targets, read.log_index) if row.keys is None else ()),
                     *await self._in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
                 incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
-                disk_bytes=read.disk_bytes if row.dry_run else UNSET,
                 phase=None,
             )
             if tables is not None:
@@ -296,14 +289,15 @@ class RestoreRunner:
         in_place: InPlace,
         row: RestoreJob,
         found: TablesFound,
+        warnings: Sequence[str],
         targets: Sequence[TableToRestore],
         stored: StoredTables,
         receiver: RowReceiver[TablesRead],
     ) -> RestoreJob:
         assert found.rewrite is not None
         _require_proved(found, targets)
-        if not row.query:  # nothing remains of an earlier attempt
-            row = replace(row, rows=0, bytes=0, effects=UNSET)
+        if not row.query:  # one that has written batches resumes with its row as it is
+            row = replace(_with_target(row, found, found.rewrite.read, warnings), rows=0, bytes=0, effects=UNSET)
         if not row.where:
             stored = stored.only([target.source.table_id for target in targets])
             row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
@@ -440,11 +434,9 @@ async def restore_sources(history: HistoryReader, row: RestoreJob) -> list[Named
     return [named for named in sources if named.source.vault is not None or not needs_vault]
 
 
-def _with_target(row: RestoreJob, found: TablesFound, warnings: Sequence[str]) -> RestoreJob:
-    """Describes what a rewrite reads. One that resumes has done so before."""
-    assert found.rewrite is not None
-    read = found.rewrite.read
-    described = replace(
+def _with_target(row: RestoreJob, found: TablesFound, read: TablesRead, warnings: Sequence[str]) -> RestoreJob:
+    """Describes what the worker reads."""
+    return replace(
         row,
         log_index=read.log_index,
         moment=format_time(read.time_ms) if read.time_ms else None,
@@ -453,8 +445,8 @@ def _with_target(row: RestoreJob, found: TablesFound, warnings: Sequence[str]) -
         warnings=[*warnings, *found.warnings],
         not_in_step=read.not_in_step or UNSET,
         incomplete=found.incomplete or UNSET,
+        disk_bytes=read.disk_bytes if row.dry_run else UNSET,
     )
-    return row if row.query else described
 
 
 def _require_proved(found: TablesFound, overwriting: Sequence[TableToRestore]) -> None:
