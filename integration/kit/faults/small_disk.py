@@ -7,6 +7,7 @@ permission to create a namespace, which some containers deny.
 import json
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 from integration import ROOT
@@ -56,6 +57,12 @@ class SmallDisk:
         command = ["dd", "if=/dev/zero", f"of={name}", "oflag=append", "conv=notrunc", *size]
         # dd fails with ENOSPC when it fills the disk completely.
         subprocess.run([*self.inside, *command], check=bool(leave_bytes), stderr=subprocess.DEVNULL)
+
+    def fill_steadily(self, leave_bytes):
+        """Like `fill`, but also takes the space that compactions give back within seconds."""
+        while self.free_bytes > leave_bytes + 2_000_000:
+            self.fill(leave_bytes)
+            time.sleep(3)
 
     def free(self):
         """Frees the space used by `fill`."""

@@ -104,6 +104,7 @@ class ConstraintRules(Machine):
         return self.checks.allow(rows)
 
     def since_now(self):
+        self.commit()  # so that the period has no earlier change to a vault, which an undo would have to list
         return time_text(self.model.snapshots[-1].time_ms + 1)
 
     def write_rows(self, new):
