@@ -29,7 +29,7 @@ def logged_writes(log):
     """Returns (query ID, origin, new rows, keys or kinds) for the writes in the log. Each entry is read alone."""
     found = []
     for index, payload in enumerate(log.entries, 1):
-        for name, origin, new, effects, _ in OriginReader().read(index, decode_stored(payload).effects):
+        for name, origin, new, effects, *_ in OriginReader().read(index, decode_stored(payload).effects):
             found.append((str(name), origin, new, [effect[2] if effect[0] < 3 else effect[0] for effect in effects]))
     return found
 
