@@ -66,7 +66,7 @@ def test_restore_preview_matches_the_selection(conn, people, vault, page):
         wait_until(lambda: dry_runs.run(conn) == [], deadline_s=60)
     assert dry_runs.run(conn) == []
     browser.click("text=Replace")
-    browser.until(".dialog a", "test.pets")
+    browser.until(".dialog a[href^='#/data']", "test.pets")
     assert (people.count().run(conn), r.table("pets").count().run(conn)) == (20, 5)
 
 
@@ -89,7 +89,7 @@ def test_dropped_table_is_offered_at_once_even_if_its_name_is_taken(conn, people
     browser.until(".dialog [aria-live]", "to insert: 30")
     capture(browser, "undrop-taken")
     browser.click(".dialog footer .main")
-    browser.click(".dialog a")
+    browser.click(".dialog a[href^='#/data']")
     browser.until(".grid", "P3")
     assert (r.table("people_restored").count().run(conn), people.count().run(conn)) == (30, 0)
 

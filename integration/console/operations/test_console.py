@@ -126,7 +126,7 @@ def test_past_time_is_viewed_and_restored(conn, people, vault, page):
     browser.until(".dialog [aria-live]", "to insert: 10, to change: 2, to delete: 1")
     assert people.count().run(conn) == 21
     browser.click("text=Replace")
-    browser.until(".dialog a", "test.people")
+    browser.until(".dialog a[href^='#/data']", "test.people")
     assert people.count().run(conn) == 30
     assert people.get(29)["age"].run(conn) == 49
 
