@@ -122,7 +122,8 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         request = restore if kind == "restores" else {"query": newest_query(conn)}
         disk.fill_steadily(160_000_000)  # too little, even once the deleted rows have given up their space
 
-        assert "of disk space" in job(conn, kind, **request, dry_run=True)[1]
+        plan, refusal = job(conn, kind, **request, dry_run=True)
+        assert "of disk space" in (plan["incomplete"][0] if kind == "restores" else refusal)
         error = job(conn, kind, **request)[1]
         assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
         assert "deleted the local history" not in server.output

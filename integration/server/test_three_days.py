@@ -71,8 +71,9 @@ def repair_what_does_not_fit(conn, rng, disk):
         ("undos", {"table": "test.orders", "user": "admin", "since": then}),
     ]
     for kind, request in repairs:
-        for is_preview in (True, False):
-            assert re.search("space|delete history", job(conn, kind, **request, dry_run=is_preview)[1] or ""), kind
+        plan, refusal = job(conn, kind, **request, dry_run=True)
+        assert "space" in (refusal or plan["incomplete"][0])
+        assert re.search("space|delete history", job(conn, kind, **request)[1] or ""), kind
     disk.free()
     kind, request = rng.choice(repairs)
     done(conn, kind, **request)

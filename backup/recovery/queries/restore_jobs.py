@@ -92,7 +92,8 @@ class TablesRead(Struct, frozen=True, kw_only=True):
 
     `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
     `visible_rows` has them if it has read its own, in which another cluster's erasures hide rows.
-    `disk_bytes` is a dry run's estimate of the space that the copied rows and their log need.
+    `disk_bytes` is a dry run's estimate of the space that the copied rows and their log need, and `shortage` says if
+    it is lacking.
     """
 
     log_index: int
@@ -102,6 +103,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     foreign_rows: dict[int, int] | UnsetType = UNSET
     visible_rows: dict[int, int] = {}
     disk_bytes: int = 0
+    shortage: list[str] = []
 
 
 class PresentState(Struct, frozen=True, kw_only=True):
@@ -243,8 +245,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         omitted = stored.union(request.built)
         copied = [table for table in tables if table.table_id not in omitted]
         if request.is_dry_run:
-            needed = estimate_room(source, scan, copied, request.scratch / "measured", pipe.step)
-            read = replace_fields(read, disk_bytes=needed)
+            needed, shortage = estimate_room(source, scan, copied, request.scratch / "measured", pipe.step)
+            read = replace_fields(read, disk_bytes=needed, shortage=shortage)
             if not must_count:
                 return read
         elif not (tables := copied):

@@ -97,8 +97,8 @@ def table_chunks(
 
 def estimate_room(
     source: RestoreSource, scan: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
-) -> int:
-    """Returns about the most disk space that copies of the tables need. Raises DiskFull as a restore would.
+) -> tuple[int, list[str]]:
+    """Returns about the most disk space that copies of the tables need, and the refusal that a restore would get.
 
     The estimate ignores compression, and counts each version of a row. The rows are read only if it is too large.
     """
@@ -107,9 +107,12 @@ def estimate_room(
     needed = 2 * (sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids))
     space = _measure(scratch)
     if space.fits_scratch(needed):
-        return needed
-    table_chunks(source, scan, tables, scratch, progress, checks_room=True)
-    return space.spare_bytes
+        return needed, []
+    try:
+        table_chunks(source, scan, tables, scratch, progress, checks_room=True)
+    except DiskFull as error:
+        return needed, [f"The restore would be refused. {error}"]
+    return space.spare_bytes, []
 
 
 def _measure(scratch: Path) -> Space:

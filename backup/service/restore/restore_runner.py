@@ -274,7 +274,7 @@ class RestoreRunner:
                     *await self._in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
-                incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
+                incomplete=[*(remote.incomplete or ()), *found.incomplete, *read.shortage] or UNSET,
                 phase=None,
             )
             if tables is not None:
