@@ -7,10 +7,11 @@ shows, and finds those that have belonged to somebody else too.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 from functools import partial
 from hashlib import blake2b
-from itertools import chain
+from itertools import chain, compress, groupby, islice
+from operator import itemgetter
 from typing import Final
 
 from msgspec import Struct
@@ -19,14 +20,16 @@ from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.row_versions import VersionReader
-from rewinddb.backup.recovery.reading.row_writes import row_writes
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.documents import replace
+from rewinddb.model.effect import decode_for_tables, row_changes
+from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.row_conditions import Condition, Ownership, RowMatcher
 from rewinddb.server.jobs.pipe import SimplePipe
 
 DIGEST_BYTES: Final = 16
+BATCH_ROWS: Final = 100
 REPORTED_ROWS: Final = 50_000
 SAMPLED_ROWS: Final = 1000  # of each table, which show whether it has a condition's field
 
@@ -87,28 +90,40 @@ class KeyFinder:
                 self._sampled[table_id] += 1
                 found.has_field[name] = matcher.has_field(row)
 
+    def add_all(self, table_id: int, rows: Sequence[tuple[bytes, bytes]]) -> None:
+        """Like `add`. Once a table's fields are known, the rows that cannot match cost no bytecode."""
+        is_sampled = self._sampled[table_id] >= SAMPLED_ROWS
+        for name, matcher in self.matchers[table_id]:
+            is_known = is_sampled or self.found.has_field.get(name)
+            for key, row in compress(rows, map(matcher.may_match, map(itemgetter(1), rows))) if is_known else rows:
+                self.add(table_id, key, row)
+
 
 def find_keys(request: FindKeys, pipe: SimplePipe) -> FoundKeys:
-    history, finder = request.source.open(), KeyFinder(request)
+    history, finder, count = request.source.open(), KeyFinder(request), 0
     with rejecting_malformed_effects():
-        versions = (one for span in _all_spans(history) for one in _versions(span, frozenset(finder.matchers)))
-        for count, version in enumerate(versions):
-            finder.add(*version)
-            if not count % REPORTED_ROWS:
+        for table_id, rows in (one for span in _all_spans(history) for one in _versions(span, finder.matchers)):
+            finder.add_all(table_id, rows)
+            if (count := count + len(rows)) % REPORTED_ROWS < len(rows):
                 pipe.step("rows", count, 0)
     last = history.spans()[-1:]
     has_present = bool(last) and last[0].base.knows_tables and last[0].last_index >= history.log.ranges.last
     return replace(finder.found, has_present=has_present)
 
 
-def _versions(span: HistorySpan, table_ids: frozenset[int]) -> Iterator[tuple[int, bytes, bytes]]:
-    """Their order does not matter, so they need not be sorted as a `VersionReader` would."""
+def _versions(span: HistorySpan, table_ids: Collection[int]) -> Iterator[tuple[int, list[tuple[bytes, bytes]]]]:
+    """Yields batches of (key, row). Their order does not matter, so they are not sorted as by a `VersionReader`."""
     for image in span.base.tables:
         if image.table_id in table_ids:
-            yield from ((image.table_id, key, row) for key, row in span.rows.scan(image))
+            rows = span.rows.scan(image)
+            while some := list(islice(rows, BATCH_ROWS)):
+                yield image.table_id, some
     if span.last_index > span.base.log_index:
-        writes = row_writes(span.entries(rows_of(table_ids)), table_ids)
-        yield from ((write.table_id, write.key, write.row) for write in writes if write.row is not None)
+        for payload in filter(None, (entry.payload for entry in span.entries(rows_of(table_ids)))):
+            changes = row_changes(decode_for_tables(payload, table_ids).effects)
+            for table_id, own in groupby(changes, itemgetter(0)):
+                if table_id in table_ids:
+                    yield table_id, [(key, row) for _, key, row in own if row is not None and key != HIDDEN_KEY]
 
 
 class CountedVersions(Struct, frozen=True):
