@@ -21,7 +21,7 @@ from rethinkdb import r
 
 from benchmarks.tables import print_columns, print_row
 from benchmarks.timing import cpu_seconds
-from integration.kit.vaults import done, moment
+from integration.kit.vaults import done, job, moment
 from rewinddb.app.server_process import ServerProcess
 
 TENANTS: Final = 100
@@ -77,13 +77,17 @@ def restore_s(server: ServerProcess, rows: int, written: int, **selection: Any) 
     return spent_s
 
 
-def erasure_s(server: ServerProcess, rows: int, tenant: int) -> tuple[float, float]:
-    """Also returns the cost of one scan of the history: a query with `at` that counts the tenant's rows."""
+def erasure_s(server: ServerProcess, tenant: int) -> tuple[float, float, float]:
+    """Also returns the cost of one scan of the history, and that of one scan of a past state.
+
+    The first is the search for a tenant that never existed, which is refused once it has read every version.
+    """
     conn, own = server.connect(), {"tenant": f"t{tenant}"}
+    search_s = cost_s(server, partial(job, conn, "erasures", table="test.tasks", where={"tenant": "nobody"}))
     scan_s = cost_s(server, partial(TASKS.filter(own).count().run, conn, at=moment(conn)))
     spent_s = cost_s(server, partial(done, conn, "erasures", table="test.tasks", where=own))
     assert TASKS.get_all(f"t{tenant}", index="tenant").is_empty().run(conn)
-    return spent_s, scan_s
+    return spent_s, search_s, scan_s
 
 
 @click.command(help=__doc__)
@@ -99,8 +103,10 @@ def main(rows: int, rounds: int, baseline: Path | None) -> None:
         print_row("restore in place; the baseline", *map(statistics.median, zip(*small, strict=True)))
         tenant = [restore_s(server, rows, rows // 10, where={"tenant": "t7"}) for _ in range(rounds)]
         print_row("restore of one tenant", statistics.median(tenant))
-        erased = [erasure_s(server, rows, number) for number in range(rounds)]
-        print_row("erasure of one tenant; a scan", *map(statistics.median, zip(*erased, strict=True)))
+        erased = [erasure_s(server, number) for number in range(rounds)]
+        erased_s, search_s, scan_s = map(statistics.median, zip(*erased, strict=True))
+        print_row("erasure of one tenant; a scan of the history", erased_s, search_s)
+        print_row("erasure of one tenant; a scan of one past state", erased_s, scan_s)
 
 
 if __name__ == "__main__":
