@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 from collections.abc import Iterable, Sequence
 from enum import Flag, auto
 from typing import Any, Final
@@ -54,6 +55,8 @@ class Condition(Struct, frozen=True):
             value = d.parse_json(typed)
         except (ValueError, ReqlError):
             value = None
+        if re.fullmatch(r"-?\d{16,}", typed) and value != int(typed):
+            value = None  # as a number, it would be rounded to that of another customer
         is_exact = isinstance(value, str) or typed != typed.rstrip()
         values = [typed] if value is None else [value] if is_exact else [value, typed]
         return cls(field, tuple(d.dumps(one).decode() for one in values), table)
@@ -185,7 +188,7 @@ def choose_readings(conditions: Iterable[Condition], seen: set[tuple[Condition, 
         if len(readings) > 1:
             raise UnmatchedValue(
                 f"The value for `{one.subject}` is ambiguous, because rows have had it with and without quotes.",
-                """Write 'FIELD="7"' for a string, or 'FIELD=7 ' for a number.""",
+                """Write 'FIELD="7"' for a string, or FIELD=7.0 for a number.""",
             )
         chosen.append(Condition(one.field, readings, one.table))
     return chosen
@@ -201,12 +204,20 @@ class MovedRow(Struct, frozen=True):
 MAX_LISTED_MOVED: Final = 100
 
 
-def describe_moved(count: int, command: str) -> list[str]:
+def describe_moved(count: int, command: str, scope: str = "") -> list[str]:
     """For `RepairJob.incomplete`. `command` acts on one key."""
-    rows = "1 row has" if count == 1 else f"{count:,} rows have"
-    text = f"{rows} moved between the selected value and another one, and must be repaired by key: `{command}`."
+    keys = "1 key has" if count == 1 else f"{count:,} keys have"
+    text = (
+        f"{keys} had both the selected value and another one{scope}. A repair by key also affects the other customer, "
+        f"so read `rewinddb history DB.TABLE KEY` before you run `{command}`."
+    )
     return [text] if count else []
 
 
 def describe_uncovered(tables: Sequence[str]) -> list[str]:
     return [f"No condition covers {', '.join(sorted(tables))}, whose rows lack the field."] if tables else []
+
+
+def describe_dropped(name: str) -> str:
+    undrop = shlex.join(["rewinddb", "undrop", *["--"] * name.startswith("-"), name])
+    return f"{name} has been dropped since the target. `{undrop}` brings it back. Then repeat the restore."

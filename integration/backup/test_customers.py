@@ -149,6 +149,19 @@ def test_restore_obeys_constraints_and_names_a_dropped_table(conn):
     assert [TASKS.get(key)["mail"].run(conn) for key in ("7-0", "7-1", "7-2")] == ["7-0", "7-1", "y"]
 
 
+def test_restore_names_a_later_table_with_selected_rows_and_a_dropped_one(conn, command):
+    restore = "restore", "--to", fill(conn), "--table", "test", "--where", "tenant=7", "--replace"
+    r.table_create("later").run(conn)
+    r.table("later").insert({"id": 8, "tenant": 8}).run(conn)
+    command(*restore)
+    r.table("later").insert({"id": 7, "tenant": 7}).run(conn)
+    finish = re.search("run `rewinddb (undo .*)` with", command(*restore, expect=1).stderr)[1]
+    command(*shlex.split(finish), "--where", "tenant=7")
+    assert list(r.table("later")["id"].run(conn)) == [8]
+    r.table_drop("tasks").run(conn)
+    assert "undrop test.tasks" in command(*restore, expect=1).stderr
+
+
 def test_erasure_covers_every_version_and_can_be_repeated_as_a_purge(conn, command):
     times = [fill(conn)]
     damage(conn)
@@ -172,12 +185,13 @@ def test_user_selects_only_among_the_rows_that_it_may_read(server, conn):
     with server.connect(user="app") as app:
         since = moment(conn)
         TASKS.update({"n": 1}).run(app)
-        assert done(app, "undos", where="tenant=7", since=since)["changed"] == 4
+        assert "--by app" in job(app, "undos", where="tenant=7", since=since)[1]
+        assert done(app, "undos", where="tenant=7", since=since, user="app")["changed"] == 4
         for table in ("writes", "differences"):
             with pytest.raises(errors.ReqlOpFailedError, match="No row"):
                 SYSTEM.table(table).get([since, "latest", {"where": "plan=pro"}]).run(app)
         TASKS.grant("app", {"read": False}).run(conn)
-        assert "permission" in job(app, "undos", where="tenant=9", since=since)[1]
+        assert "permission" in job(app, "undos", where="tenant=9", since=since, user="app")[1]
 
 
 def test_small_restore_keeps_the_table_and_its_feeds(server, conn):

@@ -78,7 +78,8 @@ def paste(output, marker):
 
 
 def test_printed_commands_reach_the_same_server(conn, cli):  # noqa: F811
-    r.expr([r.table_create("hinted"), T.insert({"id": 1, "n": 1}), T.update({"n": 2})]).run(conn)
+    r.table_create("hinted").run(conn)
+    r.expr([T.insert({"id": 1, "n": 1}), T.update({"n": 2})]).run(conn)
     paste(cli("undo", newest_query(conn)).stdout, "To reverse this:")
     since = moment(conn)
     r.table_drop("hinted").run(conn)

@@ -74,3 +74,8 @@ def test_reading_is_the_one_that_rows_have_had():
     for seen, why in (((), "No row"), (typed.readings, "ambiguous")):
         with pytest.raises(BadSetting, match=why):
             choose_readings([typed], {(typed, reading) for reading in seen}, "")
+
+
+def test_integer_that_would_be_rounded_is_only_a_string():
+    assert Condition.parse("tenant=9007199254740993").readings == ('"9007199254740993"',)
+    assert len(Condition.parse("tenant=9007199254740992").readings) == 2

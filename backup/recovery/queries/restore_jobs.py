@@ -69,7 +69,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import Origin, first_entry_with_origins
 from rewinddb.model.provenance import TABLE_RECORDS
-from rewinddb.model.row_conditions import Condition, RowMatcher
+from rewinddb.model.row_conditions import Condition, RowMatcher, UnmatchedValue, describe_dropped
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
@@ -307,7 +307,12 @@ def _plan_rewrite(
         raise BadSetting("`where` compares the target with the present, so it needs this cluster's own history.")
     names = _condition_names(present, [one for one in tables if one.table_id in ids])
     names |= {ids[table_id]: each for table_id, each in names.items()}
-    checked = check_conditions(present.where, span, names, first, request.source.make_scratch(), pipe.step)
+    try:
+        checked = check_conditions(present.where, span, names, first, request.source.make_scratch(), pipe.step)
+    except UnmatchedValue as error:
+        if gone := [describe_dropped(str(one.name)) for one in tables if one.table_id not in ids]:
+            raise UnmatchedValue(" ".join(gone), f"In the other tables: {error.message}") from error
+        raise
     return RewritePlan(read=read, present_ids=ids, conditions=checked.conditions, uncovered=checked.uncovered)
 
 

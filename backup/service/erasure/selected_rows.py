@@ -38,6 +38,7 @@ from rewinddb.server.jobs.queue import Job
 
 ENTRY_KEYS: Final = 10_000  # that one log entry erases
 SCAN_ROWS: Final = 500
+IN_COPIES: Final = ", in that table, a copy of it or an earlier one with its name"
 
 NamedKeys = Mapping[str, Sequence[bytes]]
 """Keys by the name of their table."""
@@ -148,7 +149,7 @@ class SelectedRows:
             moved_rows=len(self._moved) or UNSET,
             uncovered=self._uncovered or UNSET,
             warnings=[*dict.fromkeys([*row.warnings, *describe_uncovered(self._uncovered)])],
-            incomplete=describe_moved(len(self._moved), "rewinddb erase DB.TABLE KEY") or UNSET,
+            incomplete=describe_moved(len(self._moved), "rewinddb erase DB.TABLE KEY", IN_COPIES) or UNSET,
         )
 
     def describe_late_rows(self, last_index: int) -> list[str]:

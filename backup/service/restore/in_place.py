@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from typing import Final
 
 from msgspec import UNSET
 
@@ -17,8 +19,10 @@ from rewinddb.backup.service.restore.row_rewrite import NeedsCopy, RewrittenTabl
 from rewinddb.backup.service.table_successors import successors
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
-from rewinddb.model.row_conditions import RowMatcher, describe_uncovered, parse_conditions
+from rewinddb.model.row_conditions import RowMatcher, describe_dropped, describe_uncovered, parse_conditions
 from rewinddb.server.jobs.queue import Job
+
+SCAN_ROWS: Final = 500
 
 
 class InPlace:
@@ -63,7 +67,8 @@ class InPlace:
                     raise RewindError(f"Table {table.name} was dropped or replaced while the restore ran.")
 
         if row.where and not row.query:
-            row = self._with_coverage(row, plan, targets, [table.name for table in tables.values()])
+            names = [table.name for table in tables.values()]
+            row = await self._ports.fibers.run_task(partial(self._with_coverage, row, plan, targets, names))
         job.row = replace(row, phase="previewing" if row.dry_run else "writing the rows")
         rewrite = RowRewrite(
             data,
@@ -99,23 +104,38 @@ class InPlace:
     def _with_coverage(
         self, row: RestoreJob, plan: RewritePlan, targets: Sequence[TableToRestore], names: Sequence[str]
     ) -> RestoreJob:
-        """Says which tables the conditions of `where` reach."""
+        """Says which tables the conditions of `where` reach. Runs in a fiber."""
         gone = [str(one.source.name) for one in targets if one.source.table_id not in plan.present_ids]
         catalog, ids = self._ports.data.catalog, set(plan.present_ids.values())
         in_databases = (one for one in catalog.tables.values() if catalog.database_name(one) in row.databases)
-        newer = sorted(catalog.name_of(one) for one in in_databases if one.table_id not in ids)
+        newer = sorted((catalog.name_of(one), one.table_id) for one in in_databases if one.table_id not in ids)
         present = (self.present.successors[one.source.uuid][1] for one in targets if str(one.source.name) not in gone)
         uncovered = sorted({*plan.uncovered, *(name for name in present if name not in names)})
-        notices = [f"{', '.join(newer)} did not exist at the target, and no row there is restored."] * bool(newer)
+        later = [name for name, table_id in newer if self._has_match(table_id, RowMatcher(plan.conditions, name))]
+        omissions = [*map(describe_dropped, gone), *(_describe_later(name, row) for name in later)]
         return replace(
             row,
             restored=[name for name in names if name not in uncovered],
             uncovered=uncovered or UNSET,
-            warnings=[*(row.warnings or ()), *describe_uncovered(uncovered), *notices],
-            incomplete=[*(row.incomplete or ()), *map(_describe_dropped, gone)] or UNSET,
+            warnings=[*(row.warnings or ()), *describe_uncovered(uncovered)],
+            incomplete=[*(row.incomplete or ()), *omissions] or UNSET,
         )
 
+    def _has_match(self, table_id: int, matcher: RowMatcher) -> bool:
+        low = None
+        while table_id in self._view.catalog.tables and matcher.conditions:
+            rows, last_key = self._view.scan_rows(table_id, low, None, SCAN_ROWS)
+            if (is_found := any(map(matcher.matches, rows))) or not last_key:
+                return is_found
+            low = last_key + b"\0"
+            self._job.check_cancelled()
+            self._ports.fibers.maybe_yield()
+        return False
 
-def _describe_dropped(name: str) -> str:
-    undrop = shlex.join(["rewinddb", "undrop", *["--"] * name.startswith("-"), name])
-    return f"{name} has been dropped since the target. `{undrop}` brings it back. Then repeat the restore."
+
+def _describe_later(name: str, row: RestoreJob) -> str:
+    words = ["rewinddb", "undo", f"--table={name}", f"--since={row.moment}"]
+    return (  # the values stay out of the job's row, which an erasure would have to rewrite
+        f"{name} did not exist at the target, and has selected rows. To delete them, run `{shlex.join(words)}` with "
+        "the same `--where`."
+    )

@@ -34,7 +34,7 @@ def _omissions(job: UndoJob, selection: FieldSelection) -> Iterator[str]:
             f"The undo skips {plural(rows, 'row', grouped=True)} of {table}, which was dropped or replaced by a table "
             f"with another primary key. `{undrop}` brings it back. Then repeat the undo."
         )
-    yield from describe_moved(job.moved_rows or 0, "rewinddb undo ... --table DB.TABLE --key KEY")
+    yield from describe_moved(job.moved_rows or 0, "rewinddb undo QUERY --table DB.TABLE --key KEY")
     if job.divided_queries:
         yield (
             f"{plural(job.divided_queries, 'atomic query', 'atomic queries')} also wrote rows that `where` does not "

@@ -102,7 +102,7 @@ def test_customer_is_compared_and_restored(conn, tasks, page):
     browser.until(".dialog [aria-live]", "(?s)Moved: test.tasks 0.*No condition covers test.plans.*to change: 24")
     capture(browser, "where-restore")
     browser.click(SUBMIT)
-    browser.until(".dialog [role=status]", "(?s)24 changed.*has moved")
+    browser.until(".dialog [role=status]", "(?s)24 changed.*has had both")
     capture(browser, "where-restored")
     assert open_tasks(conn) == {"t7": 24}
     browser.click("text=View or reverse the restore")
