@@ -171,7 +171,7 @@ def _report_rescue(output: Output, tables: Sequence[TableRescue], url: str, is_d
         lines += [f"  {table} {json_text(key)}" for table, key in conflicts[:MAX_LISTED_CONFLICTS]]
         lines += ["  --json lists all of them"] if conflicts[MAX_LISTED_CONFLICTS:] else []
     advice = "Compare each with `rewinddb history DB.TABLE KEY`, and write it by hand or with `--key KEY --replace`."
-    omissions = [f"{plural(len(conflicts), 'row')} with a conflict not written. {advice}"] if conflicts else []
+    omissions = [f"Conflicts leave {plural(len(conflicts), 'row')} unwritten. {advice}"] if conflicts else []
     document = {
         "into": url,
         **outcome_fields(omissions, is_preview=is_dry),

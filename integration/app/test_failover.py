@@ -300,7 +300,8 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
 
     def rescue(*source):
         into = ("--into", f"rethinkdb://admin@127.0.0.1:{standby.process.port}")
-        result = json.loads(run_cli("restore", "--to", "latest", *since, *into, "--json", *source).stdout)
+        code = int("--dry-run" not in source)  # conflicts make it incomplete
+        result = json.loads(run_cli("restore", "--to", "latest", *since, *into, "--json", *source, expect=code).stdout)
         assert sum("erased 1 row of test.t" in warning for warning in result["warnings"]) == 1
         counts = [sum(table[name] for table in result["tables"]) for name in ("inserted", "changed", "deleted")]
         return counts, [(one["table"], one["key"]) for one in result["conflicts"]]

@@ -12,6 +12,8 @@ tables, hooks and permissions must equal the model's, so nothing can change that
     rules/        one module per group of commands
     runner        combines the groups and runs Hypothesis
     tour          runs histories until every rule has run
+    reuse         a model of its own: restores in place beside writers, each compared with a copy
+    customers     a model of its own: repairs with `where` and `tags` on three servers
 
 Odd seeds run on an aged server (`integration/kit/aging.py`), with the rules of `rules/aging`.
 

@@ -76,7 +76,8 @@ class SelectionRules(UndoRules):
             ]
         )
         require("ambiguous" in self.refused(self.server.cli, *command, 7), "selection", "no reason")
-        require("no version" in self.refused(self.server.cli, *command, 9), "selection", "no reason")
+        reason = "none of the given" if command[0] == "undo" else "no version"
+        require(reason in self.refused(self.server.cli, *command, 9), "selection", "no reason")
         self.server.cli(*command, 8)
         expected = rows[: 2 if command[0] in ("erase", "undo") else 3]
         require_equal(self.server.run(reql_table(name).order_by("id")), expected, "selection", f"rows after {command}")
