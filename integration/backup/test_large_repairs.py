@@ -120,7 +120,7 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         ORDERS.delete().run(conn)
         restore = {"to": then, "table": "test.orders", "replace": True}
         request = restore if kind == "restores" else {"query": newest_query(conn)}
-        disk.fill_steadily(160_000_000)  # too little, even once the deleted rows have given up their space
+        disk.fill_steadily(175_000_000)  # too little, even once the deleted rows have given up their space
 
         plan, refusal = job(conn, kind, **request, dry_run=True)
         assert "of disk space" in (plan["incomplete"][0] if kind == "restores" else refusal)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import time
 
 import pytest
 from rethinkdb import r
@@ -71,11 +72,13 @@ def test_new_leader_has_the_lease_the_missing_log_and_all_origins(cluster, start
     wait_until(lambda: list(successor.folder.glob("checkpoints/0*")))
     since = moment(conn)
     ITEMS.insert({"id": "mistake"}, conflict="replace").run(conn)
+    time.sleep(0.005)  # the times of log entries are whole milliseconds
+    until = moment(conn)
     SYSTEM.table("members").get(successor.id).update({"is_leader": True}).run(conn)
     conn = resume_under(cluster, successor)
     assert SYSTEM.table("backups").count().run(conn) == 2
     assert restored_keys(start, tmp_path) == ["mistake", "padding", "paused"]
-    undo = done(conn, "undos", user="admin", since=since)
+    undo = done(conn, "undos", user="admin", since=since, until=until)
     assert (undo["deleted"], undo["writes_before"]["rows"]) == (1, 21)  # only the vault has those
     assert ["same shape" in warning for warning in undo["warnings"]] == [True]
     assert undo["taken_back"][0]["text"].startswith('r.table("items").insert')

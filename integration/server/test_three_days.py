@@ -65,7 +65,7 @@ def repair_what_does_not_fit(conn, rng, disk):
     wait_until(lambda: r.table("orders").get(0).run(conn, at=moment(conn)), "some history", tolerate=ReqlError)
     rows, then = r.table("orders").count().run(conn), moment(conn)
     r.table("orders").delete().run(conn)
-    disk.fill_steadily(160_000_000)  # too little, even once the deleted rows have given up their space
+    disk.fill_steadily(175_000_000)  # too little, even once the deleted rows have given up their space
     repairs = [
         ("restores", {"table": "test.orders", "to": then, "replace": True}),
         ("undos", {"table": "test.orders", "user": "admin", "since": then}),
