@@ -59,7 +59,7 @@ def test_differing_rows_are_counted_and_written(source, there, conn, server, mom
     assert "--replace" in restore(*flags, "-i", "shop.users", code=1)
     assert rows(there, USERS) == after
 
-    one = restore(*flags, "-i", "shop.users", "--key", "150", "--key", "new")
+    one = restore(*flags, "-i", "shop.users", "--key", "150", "--key", "new", code=1)
     assert "1 row inserted" in one and 'no document "new"' in one
     assert USERS.get(150).run(there) == {"id": 150, "n": 140}
     assert "100 rows inserted, 1 changed, 2 deleted" in restore(*flags, "-i", "shop.users", "--replace")
