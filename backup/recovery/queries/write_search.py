@@ -565,13 +565,13 @@ class WriteSearch:
 
 def read_tags(log: Log, groups: Sequence[WriteGroup]) -> dict[QueryId, Tags]:
     """Returns the tags of the first query of each group, where it has any."""
-    wanted, queries = {group.first_index for group in groups}, {group.query for group in groups}
-    indexes, found = IndexRanges((index, index) for index in wanted), dict[QueryId, Tags]()
+    firsts, queries = {group.first_index for group in groups}, {group.query for group in groups}
+    indexes, found = IndexRanges((index, index) for index in firsts), dict[QueryId, Tags]()
     only = RowFilter(lambda run: bool(run.has_tags) and (indexes.after(run.first_index - 1) or 0) <= run.last_index)
     with rejecting_malformed_effects():
-        for first, last in log.ranges.between(min(wanted, default=1), max(wanted, default=0)):
+        for first, last in log.ranges.between(min(firsts, default=1), max(firsts, default=0)):
             for log_index, _, _, payload in log.read(first, last, only=only):
-                if log_index in wanted and payload:
+                if log_index in firsts and payload:
                     parts = OriginReader().read(log_index, decode_stored(payload).effects)
                     found |= {part.query: part.tags for part in parts if part.tags and part.query in queries}
     return found

@@ -18,7 +18,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.row_conditions import Condition, RowMatcher, choose_readings
 
 SAMPLED_ROWS: Final = 1000  # of a table's base rows, and as many of its writes
-QUICK_WRITES: Final = 20_000  # in which a value is looked for before the base rows are scanned
+QUICK_WRITES: Final = 20_000  # that are searched for a value before the base rows are scanned
 
 Versions = Generator[tuple[int, bytes | None], None, None]
 """Rows, each with the ID of its table."""
@@ -45,7 +45,7 @@ def check_conditions(
     scratch: Path | None,
     progress: Progress,
 ) -> CheckedConditions:
-    """Looks for each value in the rows just before the entry `first_index`, and in the writes from there on.
+    """Searches for each value in the rows just before the entry `first_index`, and in the writes from there on.
 
     Raises BadSetting if a value does not occur, or occurs in both its readings.
     """
