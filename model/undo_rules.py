@@ -153,14 +153,16 @@ class RowHistory(msgspec.Struct, array_like=True):
     def replace(self, row: RowText, position: int = LATEST, discarded_from: int = LATEST + 1) -> None:
         """Accounts for a version that no write to this row explains, such as that of a restored table.
 
-        discarded_from: the position of the first write that a restore discarded. A counter that such writes changed
-        was replaced, even if they add up to nothing.
+        discarded_from: the position of the first write that a restore discarded.
         """
         if row == self.row and discarded_from > LATEST:
             return
         changed = {path: REPLACED for path, _ in changes_between(_loaded(self.row), _loaded(row), ())}
-        for run in self.runs:
-            if run.last >= discarded_from:
+        discarded = [run for run in self.runs if run.last >= discarded_from]
+        # A targeted +1 and a later -1 add up to nothing. If both were discarded, `--delta` must not subtract the 1, so
+        # the counter counts as replaced. Writes that concern no earlier one, such as +1 and its undo, leave no trace.
+        if any(run.is_target or any(one.first < discarded_from for one in run.reverts) for run in discarded):
+            for run in discarded:
                 changed |= {
                     path: REPLACED for path, change in run.changed.items() if change.kind == FieldChangeKind.COUNTED
                 }

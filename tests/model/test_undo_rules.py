@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from rewinddb.model import datum as d
 from rewinddb.model import field_changes
 from rewinddb.model.field_changes import MISSING
-from rewinddb.model.undo_rules import FieldConflict, HistoryBuilder, UndoResult, WriteSelection, undo_row
+from rewinddb.model.undo_rules import FieldConflict, HistoryBuilder, Reverted, UndoResult, WriteSelection, undo_row
 from tests.laws.data import data
 
 
@@ -386,3 +386,13 @@ def test_repeated_overwrite_keeps_an_object_that_the_first_undo_restored(created
 def test_undo_that_changed_nothing_of_an_older_write_is_no_conflict_for_a_newer_one(values):
     log = RowLog(*({} if value is MISSING else {"a": value} for value in values))
     assert log.undo(1, 3) == log.undo(2) == [] and log.row == {"a": values[1]}
+
+
+@pytest.mark.parametrize("discarded_from, conflicts", [(2, []), (1, [""])])
+def test_restore_that_discards_a_write_and_its_undo_does_not_save_an_inserted_row(discarded_from, conflicts):
+    builder = HistoryBuilder(None, reverted := [Reverted(2, 2)])
+    builder.add(text({"n": 0}), 1, is_target=True)
+    builder.add(text({"n": 1}), 2, is_target=False)
+    builder.add(text({"n": 0}), 3, is_target=False, reverts=reverted)
+    builder.history.replace(text({"n": 0}), 4, discarded_from)
+    assert [conflict.field for conflict in undo_row(builder.history).conflicts] == conflicts
