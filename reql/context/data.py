@@ -189,6 +189,9 @@ class Data(RowReader, Protocol):
     def can_read(self, log_index: int) -> bool:
         """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
 
+    def refer_to_leader(self) -> None:
+        """Raises NotLeader in a reader or a follower, whose indexes may become ready later than the leader's."""
+
     def can_write(self) -> bool:
         """Whether a write would be accepted now. It may still be rejected later."""
 

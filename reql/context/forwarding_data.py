@@ -25,6 +25,7 @@ class ForwardingData:
         self.prepare_read = data.prepare_read
         self.prepare_get = data.prepare_get
         self.can_read = data.can_read
+        self.refer_to_leader = data.refer_to_leader
         self.states = data.states
         self.can_write = data.can_write
         self.get_pending = data.get_pending

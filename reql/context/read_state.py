@@ -9,6 +9,7 @@ Invariant: a read returns the rows of this state, or raises.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final, NoReturn, Protocol, TypeVar, cast
 
 from rewinddb.model.erasure import ERASURE_LIST
@@ -128,6 +129,15 @@ class EarlierData(ForwardingData):
         self.scan_rows = check.before(rows.scan_rows, check.table)
         self.scan_index_chunk = check.before(rows.scan_index_chunk, check.index)
         self.scan_index_rows = check.before(rows.scan_index_rows, check.index)
+        self.index_ready = partial(_is_ready_in_view, live, rows)
+
+
+def _is_ready_in_view(live: Data, rows: RowReader, index_id: int) -> bool:
+    """A view has only the indexes that were ready when it was taken."""
+    if not rows.index_ready(index_id):
+        live.refer_to_leader()
+        return False
+    return True
 
 
 class _CatalogCheck:

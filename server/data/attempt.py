@@ -235,6 +235,9 @@ class Attempt(AttemptRows):
     def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
         raise ReqlQueryLogicError("This operation cannot be part of an atomic query.")
 
+    def refer_to_leader(self) -> None:
+        """Does nothing: an atomic query runs on the leader."""
+
     def can_read(self, log_index: int) -> bool:
         return True
 

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
+from rewinddb.model.errors import NotLeader
 from rewinddb.reql.context.data import ReadStates, RetainedLog
 from rewinddb.reql.context.read_state import UNCHANGING
 from rewinddb.reql.context.row_reservations import RowReservations
@@ -26,6 +27,7 @@ class ReadOnlyData(ABC):
         self.scan_index_chunk = rows.scan_index_chunk
         self.scan_index_rows = rows.scan_index_rows
         self.count = rows.count
+        self._is_ready_here = rows.index_ready
         self.index_progress = rows.index_progress
 
     def prepare_read(self, read_mode: str) -> None:  # noqa: B027
@@ -37,6 +39,15 @@ class ReadOnlyData(ABC):
 
     def can_read(self, log_index: int = 0) -> bool:
         return True
+
+    def index_ready(self, index_id: int) -> bool:
+        if not (is_ready := self._is_ready_here(index_id)):
+            self.refer_to_leader()
+        return is_ready
+
+    def refer_to_leader(self) -> None:
+        if isinstance(error := self.unsupported_error(), NotLeader):
+            raise error
 
     @abstractmethod
     def unsupported_error(self) -> Exception: ...

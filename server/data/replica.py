@@ -204,6 +204,9 @@ class Replica:
         self._wait_for_soft_writes()
         return True
 
+    def refer_to_leader(self) -> None:
+        """Does nothing: this is the data of the leader, or of an outdated read."""
+
     def can_write(self) -> bool:
         """Whether a write would currently be accepted. It may still be rejected when it is unpacked."""
         return (self.admission.is_open or not self.admission.refusal) and self._log.can_serve

@@ -40,7 +40,6 @@ class ViewData(ReadOnlyData):
             self.scan_index_chunk = _calling(used, rows.scan_index_chunk)
             self.scan_index_rows = _calling(used, rows.scan_index_rows)
         self._rows = rows
-        self.index_ready = rows.index_ready
         self.close = rows.close
 
     @property

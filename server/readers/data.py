@@ -53,7 +53,6 @@ class ReaderData(ReadOnlyData):
         self._follower = follower
         self._fibers = fibers
         self._on_log_gap = on_log_gap
-        self._rows = rows
         self.catalog: Catalog = rows.catalog
         self.states = rows.states
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
@@ -147,12 +146,6 @@ class ReaderData(ReadOnlyData):
             log.warning("reader needs a new checkpoint: %s", reason)
             self.is_behind = True
             self._on_log_gap()
-
-    def index_ready(self, index_id: int) -> bool:
-        """Returns True, or forwards the query: an index that is not ready here may be ready on the server."""
-        if not self._rows.index_ready(index_id):
-            raise forward_to_server("the index is not ready here")
-        return True
 
     def unsupported_error(self) -> NotLeader:
         return forward_to_server()

@@ -178,3 +178,19 @@ def test_cursor_survives_only_an_engine_with_its_state(is_same_state):
         with pytest.raises(ReqlOpFailedError, match="replaced its storage files"):
             rest_of(response)
     assert world.machine.store.open_views == 0
+
+
+def test_filter_scans_a_state_from_before_its_index_was_ready():
+    world = make_world()
+    world.run(T.index_drop("n"))
+    world.machine.index_function, compile_index = None, world.machine.index_function
+    world.run(T.index_create("n"))
+
+    def build():
+        world.machine.index_function = compile_index
+        while world.machine.build_step():
+            pass
+
+    at_yields(world, T.get(0).update({"n": 1}), build)
+    assert world.run(r.expr([T.get(0)["n"], BUSY, T.filter({"n": 0}).count()])) == [0, 0, ROWS]
+    assert world.run(T.get_all(1, index="n").count()) == 1
