@@ -8,11 +8,13 @@ The list holds keyed hashes of primary keys. Their secret is stored with them, s
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from hashlib import blake2b
+from itertools import compress
 from typing import Final
 
 from rewinddb.model.documents import Collection, Document
+from rewinddb.model.key_hashes import key_hashes
 
 DIGEST_BYTES: Final = 16
 SECRET_BYTES: Final = 16
@@ -98,6 +100,8 @@ class ErasureList:
         self._indexes: dict[int, dict[str, dict[str, int]]] = {}  # table ID -> secret -> digest -> log index
         self._last_indexes: dict[int, int] = {}  # by table ID
         self._whole_indexes: dict[int, int] = {}  # by table ID: the erasure that hides all its rows
+        self._hashes: dict[int, set[int]] = {}  # by table ID, if all its erasures have recorded them
+        unhashed: set[int] = set()
         self.erasures = sorted(erasures, key=lambda erasure: erasure.log_index)
         for erasure in self.erasures:
             for table_id, _ in erasure.tables:
@@ -106,6 +110,11 @@ class ErasureList:
                 self._last_indexes[table_id] = erasure.log_index
                 if erasure.hides_all_of(table_id):
                     self._whole_indexes[table_id] = erasure.log_index
+                if erasure.keys.digests and (hashed := erasure.hashed_in(table_id)) is not None:
+                    self._hashes.setdefault(table_id, set()).update(hashed.key_hashes)
+                else:
+                    unhashed.add(table_id)
+        self._hashes = {table_id: self._hashes[table_id] for table_id in self._hashes.keys() - unhashed}
         self.last_index = max(self._last_indexes.values(), default=0)
 
     def affects(self, table_id: int, log_index: int) -> bool:
@@ -124,3 +133,12 @@ class ErasureList:
                     return True
             return log_index < self._whole_indexes.get(table_id, 0)
         return False
+
+    def hidden_among(self, table_id: int, keys: Sequence[bytes], log_index: int) -> list[int]:
+        """Returns the positions of the keys that it `hides`. Nearly all others are ruled out by their `key_hash`."""
+        if not self.affects(table_id, log_index):
+            return []
+        positions: Iterable[int] = range(len(keys))
+        if (hashes := self._hashes.get(table_id)) is not None:
+            positions = compress(positions, map(hashes.__contains__, key_hashes(table_id, keys)))
+        return [at for at in positions if self.hides(table_id, keys[at], log_index)]

@@ -25,7 +25,7 @@ from rewinddb.backup.recovery.reading.query_scan import QueryScan
 from rewinddb.backup.recovery.reading.row_versions import VersionReader
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.target_scan import OLDER_TABLES_UNKNOWN, NotFoundAtTarget, OutsideHistory
-from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.manifest import BaseState
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.planning.recovery_target import LogWalk, table_name
@@ -34,6 +34,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import row_changes
 from rewinddb.model.effect_types import ReviveTable, SingleRowEffect
 from rewinddb.model.formatting import format_time
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import (
     UNMARKED,
     Origin,

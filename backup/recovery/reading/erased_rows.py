@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import cache, partial
+from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
 
@@ -17,16 +18,17 @@ from rewinddb.backup.images.blocks import BlockContent
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS, CheckpointRows, ImageRows, RowReducer
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.backup.vaults.format.row_filter import hashed_rows_of
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import Effect, decode_stored, encode, packed_contents, payload_row_changes
-from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, SingleRowEffect, named
+from rewinddb.model.effect import decode_stored, encode, is_packed, packed_contents, payload_row_changes
+from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, RawEffect, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.kept_tables import reaching_kept_tables
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import without_tags
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.server.data.disk_space import spare_bytes
@@ -37,6 +39,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.storage.wiping import wipe_deleted
 
 PROGRESS_ROWS: Final = 100_000
+SCANNED_ROWS: Final = 32  # which are in memory together
 MAX_HASHED_ROWS: Final = 10_000  # a table with more has its erased rows looked up in the log, if possible
 
 
@@ -84,36 +87,46 @@ def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterato
             continue
         try:
             batch = decode_stored(payload)
-            effects = [_hide_in_effect(erased, log_index, effect) for effect in batch.effects]
-            if effects != batch.effects:
-                entry = entry._replace(payload=encode(_hide_tags(effects), batch.time_ms))
+            hide = _hide_packed_rows if is_packed(payload) else _hide_single_rows
+            if hide(erased, log_index, batch.effects):
+                entry = entry._replace(payload=encode(batch.effects, batch.time_ms))
         except Corrupt as error:
             raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
         yield entry
 
 
-def _hide_tags(effects: list[Effect]) -> list[Effect]:
-    """An origin mark is on the first of a query's writes, so they are read backwards."""
-    is_visible = False
-    for at in reversed(range(len(effects))):
-        if (write := SingleRowEffect.of(effects[at])) is not None:
-            is_visible |= write.key != HIDDEN_KEY
-            for mark in write.extra_items[:1]:
-                effects[at] = write if is_visible else (*write[:-1], without_tags(mark))
-                is_visible = False
-    return effects
+def _hide_single_rows(erased: ErasureList, log_index: int, effects: list[RawEffect]) -> bool:
+    """Changes the effects in place, and returns whether it did."""
+    kinds, hidden = SingleRowEffect.kinds, []
+    for table_id in {effect[1] for effect in effects if effect[0] in kinds}:
+        own = [at for at, effect in enumerate(effects) if effect[0] in kinds and effect[1] == table_id]
+        hidden += [own[at] for at in erased.hidden_among(table_id, [effects[at][2] for at in own], log_index)]
+    for at in hidden:
+        write = SingleRowEffect.of(effects[at])
+        assert write is not None
+        effects[at] = (*DeleteRow(write.table_id, HIDDEN_KEY), *write.extra_items)
+    for at in hidden:
+        if (marks := named(effects[at]).extra_items) and _is_query_hidden(effects, at):
+            effects[at] = (*effects[at][:-1], without_tags(marks[0]))
+    return bool(hidden)
 
 
-def _hide_in_effect(erased: ErasureList, log_index: int, effect: Effect) -> Effect:
-    match named(effect):
-        case SingleRowEffect(table_id, key) as write if erased.hides(table_id, key, log_index):
-            return (*DeleteRow(table_id, HIDDEN_KEY), *write.extra_items)
-        case PutRows(table_id) if erased.affects(table_id, log_index):
-            keys, rows = packed_contents(effect)
-            kept = [at for at, key in enumerate(keys) if not erased.hides(table_id, key, log_index)]
-            if len(kept) < len(keys):
-                return PutRows(table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
-    return effect
+def _is_query_hidden(effects: list[RawEffect], first: int) -> bool:
+    """Whether all writes from the one at `first`, which has a query's origin mark, to the next mark are hidden."""
+    writes = filter(None, map(SingleRowEffect.of, islice(effects, first + 1, None)))
+    return all(write.key == HIDDEN_KEY for write in takewhile(lambda write: not write.extra_items, writes))
+
+
+def _hide_packed_rows(erased: ErasureList, log_index: int, effects: list[RawEffect]) -> bool:
+    """Likewise."""
+    table_id = effects[0][1]
+    if not erased.affects(table_id, log_index):
+        return False
+    keys, rows = packed_contents(effects[0])
+    if hidden := set(erased.hidden_among(table_id, keys, log_index)):
+        kept = [at for at in range(len(keys)) if at not in hidden]
+        effects[0] = PutRows(table_id, pack_rows([keys[at] for at in kept], [rows[at] for at in kept]))
+    return bool(hidden)
 
 
 def logged_documents(payload: bytes, collection: str) -> list[PutSystem]:
@@ -170,7 +183,11 @@ class ErasedRows(ImageRows):
         return {key: row for key, row in found.items() if not self._is_hidden(table.table_id, key)}
 
     def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
-        return ((key, row) for key, row in self._rows.scan(table) if not self._is_hidden(table.table_id, key))
+        rows = self._rows.scan(table)
+        while some := list(islice(rows, SCANNED_ROWS)):
+            for at in reversed(self._erased.hidden_among(table.table_id, [key for key, _ in some], self._log_index)):
+                del some[at]
+            yield from some
 
     def is_affected(self, table_id: int) -> bool:
         return self._erased.affects(table_id, self._log_index)

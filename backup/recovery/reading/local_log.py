@@ -22,7 +22,7 @@ from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.local_filters import LocalFilters
 from rewinddb.backup.vaults.format.entries import LogEntry, as_log_entry
-from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Entries, Log
 from rewinddb.backup.vaults.format.manifest import LOG_START, BareState, BaseState, SliceName, TableImage
 from rewinddb.backup.vaults.format.row_filter import EntryRun, RowFilter, SearchedKeys, skip_runs
@@ -33,6 +33,7 @@ from rewinddb.model.effect import Effect, decode_stored, row_changes, time_of
 from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.model.errors import RewindError
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.storage.catalog_documents import creation_effects
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.wal.inspection import scan

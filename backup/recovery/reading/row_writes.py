@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import mmap
 from collections.abc import Collection, Container, Iterable, Iterator
+from itertools import compress
+from operator import itemgetter
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import MAX_HASHES, payload_test
-from rewinddb.model.effect import decode_for_tables, is_packed, row_changes
+from rewinddb.model.effect import PUT_ROW, decode_for_tables, is_packed
+from rewinddb.model.effect_types import RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 
 FILTER_SLOTS: Final = 1 << 24  # of `TouchedKeys`; a million rows fill 6 % of them
 ENTRY_ROWS: Final = 1 << 24  # more than an entry can write
+_KEY: Final = itemgetter(2)  # of a row effect
 
 
 def write_position(log_index: int, number: int) -> int:
@@ -77,11 +81,16 @@ def exact_keys(keys: Keys) -> Collection[bytes] | None:
 
 def row_writes(entries: Iterable[LogEntry], table_ids: Container[int], keys: Keys = None) -> Iterator[Write]:
     """Yields the writes to some tables, or to some keys in them, except erased ones. Raises Corrupt."""
-    exact = exact_keys(keys)
+    exact, kinds = exact_keys(keys), SingleRowEffect.kinds
     has_key, selected = payload_test(exact), keys if exact is None else frozenset(exact)
     for log_index, _, _, payload in entries:
         if has_key(payload) or is_packed(payload):
-            changes = row_changes(decode_for_tables(payload, table_ids).effects)
-            for position, (table_id, key, row) in enumerate(changes, log_index * ENTRY_ROWS):
-                if table_id in table_ids and key != HIDDEN_KEY and (selected is None or key in selected):
-                    yield Write(table_id, key, position, table_id, row)
+            writes: list[RawEffect] = [one for one in decode_for_tables(payload, table_ids).effects if one[0] in kinds]
+            positions: Iterable[int] = range(len(writes))
+            if selected is not None:
+                positions = compress(positions, map(selected.__contains__, map(_KEY, writes)))
+            for at in positions:
+                kind, table_id, key, *rest = writes[at]
+                if table_id in table_ids and key != HIDDEN_KEY:
+                    row = rest[0] if kind == PUT_ROW else None
+                    yield Write(table_id, key, log_index * ENTRY_ROWS + at, table_id, row)

@@ -33,11 +33,11 @@ from rewinddb.backup.service.erasure.selected_rows import NamedKeys, SelectedRow
 from rewinddb.backup.service.erasure.vault_jobs import FindOtherClusters, OtherCluster
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.archiving.writers import ServerJob
-from rewinddb.backup.vaults.format.key_filters import key_hash
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST, SECRET_BYTES, ErasureList, KeyDigests
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_size, plural
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.phased_progress import PhasedProgress

@@ -28,6 +28,7 @@ from rewinddb.backup.vaults.format.query_summaries import QueryRecorder, QuerySu
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
 from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import TAGS_ITEM, defines_for_later_entries, is_catalog_mark
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -101,10 +102,6 @@ class _SegmentFilter(msgspec.Struct, array_like=True):
 _ROW_KINDS: Final = RowEffect.kinds
 _ENTRIES: Final = msgspec.msgpack.Decoder(list[LogEntry])
 _SEGMENT_FILTER: Final = msgspec.msgpack.Decoder(_SegmentFilter)
-
-
-def key_hash(table_id: int, key: bytes) -> int:
-    return crc32(key, crc32(table_id.to_bytes(8, "little")))
 
 
 def tag_hash(name: str, value: str) -> int:

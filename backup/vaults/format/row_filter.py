@@ -16,9 +16,10 @@ from typing import Final, Generic, NamedTuple, TypeVar
 import msgspec
 
 from rewinddb.backup.vaults.format.entries import LogEntry
-from rewinddb.backup.vaults.format.key_filters import KeyFilter, key_hash
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.erasure import HIDDEN_KEY
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out

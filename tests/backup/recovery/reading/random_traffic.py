@@ -15,12 +15,12 @@ from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.vaults.format.access import VaultRef, stored_access
-from rewinddb.backup.vaults.format.key_filters import key_hash
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.erasure import ErasedTable, Erasure, KeyDigests
 from rewinddb.model.errors import RewindError
+from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery, catalog_mark
 from rewinddb.model.selection import TableName
