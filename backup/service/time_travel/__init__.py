@@ -3,8 +3,9 @@
     r.table("orders").run(conn, at="-10m")
 
     cache                   the open points in time
-    rows                    the rows at one of them, in one engine, with each table rebuilt on first scan
+    rows                    the rows at one of them, in one engine, with each table prepared on first scan
     lookups                 single rows of tables that are not rebuilt
+    layers                  a checkpoint under the versions since, which suffices for a scan
     rebuild_jobs            the worker jobs that read the catalog or single rows, and rebuild tables and their indexes
     history_log             the log before the WAL, for resumed feeds; `inherited_log` adds that of predecessors
 

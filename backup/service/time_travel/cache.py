@@ -302,8 +302,8 @@ class TimeTravelCache:
         def on_read() -> None:
             point.used_s = self._now_s()
 
-        def add_table(table_id: int) -> Deferred[Any]:
-            job = self._track(point, Deferred.fromCoroutine(self._add_table(point, rows, table_id)))
+        def add_table(table_id: int, needs_indexes: bool) -> Deferred[Any]:
+            job = self._track(point, Deferred.fromCoroutine(self._add_table(point, rows, table_id, needs_indexes)))
             point.jobs_by_table[table_id] = shared = SharedResult(job)
             return shared.result()
 
@@ -315,16 +315,19 @@ class TimeTravelCache:
         rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, lookups, on_read)
         return rows
 
-    async def _add_table(self, point: _PointInTime, rows: PointInTimeRows, table_id: int) -> None:
+    async def _add_table(self, point: _PointInTime, rows: PointInTimeRows, table_id: int, needs_indexes: bool) -> None:
         """Replaces a point's storage directory and engine by ones that also have this table."""
         previous, folder, to = point.storage, point.folder / str(next(point.numbers)), f"index:{rows.applied_index}"
         try:
-            storage = None if previous is not None else await self._link_other_point(point, table_id, folder)
+            storage = None if previous else await self._link_other_point(point, table_id, folder, needs_indexes)
             if storage is None:
-                request = RebuildTable(to=to, table_id=table_id, folder=folder, previous=previous)
+                request = RebuildTable(
+                    to=to, table_id=table_id, folder=folder, previous=previous, needs_indexes=needs_indexes
+                )
                 storage = await self._history.run(request, to, user=point.reader)
             if not rows.is_closed:
-                rows.switch(await self._in_thread(open_storage, folder, rows.catalog), storage.table_ids)
+                view = await self._in_thread(open_storage, folder, rows.catalog)
+                rows.switch(view, storage.table_ids, is_layered=storage.is_layered)
                 point.storage = storage
         finally:
             if rows.is_closed:
@@ -333,7 +336,9 @@ class TimeTravelCache:
         if previous is not None and not rows.is_closed:
             self._remove(previous.folder)
 
-    async def _link_other_point(self, point: _PointInTime, table_id: int, folder: Path) -> PastStorage | None:
+    async def _link_other_point(
+        self, point: _PointInTime, table_id: int, folder: Path, needs_indexes: bool
+    ) -> PastStorage | None:
         """Fills `folder` with hard links to the files of another point at which the table is the same, if any."""
         others = [other for other in self._open.values() if other is not point and point.shares_table(other, table_id)]
         for other, job in [(other, other.jobs_by_table.get(table_id)) for other in others]:  # no later job: it may wait
@@ -341,12 +346,13 @@ class TimeTravelCache:
                 with suppress(RewindError):
                     await job.result()
             storage = other.storage
-            if storage is None or table_id not in storage.table_ids:
+            if storage is None or table_id not in storage.table_ids or (needs_indexes and storage.is_layered):
                 continue
             with suppress(OSError):  # the rebuild reports the cause if it affects this point too
                 await self._in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
                 if other.storage is storage:  # or else its files were being deleted
-                    return PastStorage(folder, frozenset(filter(partial(point.shares_table, other), storage.table_ids)))
+                    shared = frozenset(filter(partial(point.shares_table, other), storage.table_ids))
+                    return PastStorage(folder, shared, is_layered=storage.is_layered)
             await self._in_thread(remove_tree, folder)
         return None
 

@@ -37,6 +37,7 @@ from rewinddb.backup.recovery.restore.rebuild import (
     replay_more_tables,
     scratch_directory,
 )
+from rewinddb.backup.service.time_travel.layers import add_layer, layerable_tables
 from rewinddb.backup.vaults.planning.replication_gaps import ReplicationGap
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import Effect
@@ -94,27 +95,30 @@ class PastStorage(Struct, frozen=True):
     """The storage directory of a point in time.
 
     Attributes:
-        table_ids: the tables whose rows and indexes are those of that point.
+        table_ids: the tables whose rows, and indexes if it has any, are those of that point.
         base: the checkpoint whose rows the other tables still have, or "".
         additions: how often tables were added to it.
+        is_layered: it was made by `layers`, and so has no indexes.
     """
 
     folder: Path
     table_ids: frozenset[int]
     base: str = ""
     additions: int = 0
+    is_layered: bool = False
 
 
 class RebuildTable(SimpleHistoryRequest[PastStorage], tag="rebuild_table", frozen=True, kw_only=True):
-    """Creates the storage directory `folder` with at least one table and its indexes.
+    """Creates the storage directory `folder` with at least one table.
 
-    It takes over the tables of `previous`, which stays as it is, unless another checkpoint has to be used.
+    It takes over the tables of `previous`, which stays as it is, unless another checkpoint or method has to be used.
     """
 
     to: str
     table_id: int
     folder: Path
     previous: PastStorage | None = None
+    needs_indexes: bool = True
 
     def scratch_folder(self) -> Path:
         return self.folder.parent
@@ -217,17 +221,41 @@ def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
         require_room(
             folder.parent, f"A past copy of {scan.table_name(table)}", estimate_table_bytes(source, scan, table)
         )
-        add_table = _add_from_checkpoint if source.is_trusted else _add_from_vault
-        storage = add_table(source, TableSubset(scan, [table]), building, request.previous, pipe.step)
+        previous = request.previous
+        may_layer = previous is None or (previous.is_layered and previous.additions < MAX_SINGLE_ADDITIONS)
+        if may_layer and not request.needs_indexes and table.table_id in layerable_tables(source, scan):
+            add_table = _add_layer
+        else:
+            add_table = _add_from_checkpoint if source.is_trusted else _add_from_vault
+            previous = None if previous is None or previous.is_layered else previous
+        storage = add_table(source, TableSubset(scan, [table]), building, previous, pipe.step)
         building.rename(folder)
     return replace(storage, folder=folder)
+
+
+def _add_layer(
+    source: RestoreSource, chosen: TableSubset, folder: Path, previous: PastStorage | None, progress: Progress
+) -> PastStorage:
+    scan, base, [table] = chosen.survey, _base_name(source), chosen.tables
+    if previous is None or previous.base != base:
+        source.rows.load_into(folder, None, 0, progress)
+        previous = PastStorage(folder, frozenset(layerable_tables(source, scan) - scan.touched.keys()), base, -1)
+    else:
+        link_storage(previous.folder, folder)
+    if table.table_id not in previous.table_ids:
+        add_layer(source, scan, table.table_id, folder, progress)
+    return PastStorage(folder, previous.table_ids | {table.table_id}, base, previous.additions + 1, is_layered=True)
+
+
+def _base_name(source: RestoreSource) -> str:
+    return f"{source.plan.image.image}@{source.plan.image.log_index}"
 
 
 def _add_from_checkpoint(
     source: RestoreSource, chosen: TableSubset, folder: Path, previous: PastStorage | None, progress: Progress
 ) -> PastStorage:
     """A checkpoint is linked whole, so the tables that the log does not change need no work."""
-    scan, base = chosen.survey, f"{source.plan.image.image}@{source.plan.image.log_index}"
+    scan, base = chosen.survey, _base_name(source)
     tables = scan.state.catalog.tables
     if previous is None or previous.base != base:
         _with_indexes(rebuild, source, folder, progress, chosen)

@@ -1,4 +1,4 @@
-"""The rows at one recovery target (the `SnapshotRows` port). Each table is rebuilt when it is first scanned.
+"""The rows at one recovery target (the `SnapshotRows` port). A table is prepared when it is first scanned.
 
 All tables are in one storage engine, which is replaced to add one. Concurrent queries share one rebuild. After a
 failure, the next query tries again. Until then, a few rows of a large table are looked up by key (`lookups`).
@@ -28,8 +28,8 @@ from rewinddb.storage.sindex import LONG_KEYS, Sindex
 READ_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20)
 BLOCK_CACHE: Final = new_block_cache(READ_SETTINGS.cache_bytes)  # of all targets together
 
-AddTable = Callable[[int], Deferred[Any]]
-"""Takes a table ID, and fires after a `PointInTimeRows.switch` to an engine that has the table."""
+AddTable = Callable[[int, bool], Deferred[Any]]
+"""Takes a table ID and whether its indexes are needed, and fires after a `switch` to an engine with the table."""
 
 
 class SharedResult:
@@ -107,22 +107,23 @@ class PointInTimeRows:
         self._on_read = on_read
         self._view: StoreView | None = None
         self._table_ids: frozenset[int] = frozenset()  # those that `_view` has
+        self._is_layered = False  # then it has no indexes
         self._adding: tuple[int, SharedResult] | None = None
         self.is_closed = False
 
-    def switch(self, view: StoreView | None, table_ids: frozenset[int]) -> None:
+    def switch(self, view: StoreView | None, table_ids: frozenset[int], *, is_layered: bool = False) -> None:
         """Reads from another engine from now on, and closes the previous one."""
-        previous, self._view, self._table_ids = self._view, view, table_ids
+        previous, self._view, self._table_ids, self._is_layered = self._view, view, table_ids, is_layered
         if previous is not None:
             previous.close()
 
-    def _table(self, table_id: int) -> StoreView:
+    def _table(self, table_id: int, *, needs_indexes: bool = False) -> StoreView:
         """Returns a view that has a table, waiting for its rebuild if necessary. It is valid until the fiber yields."""
         self._on_read()
-        while table_id not in self._table_ids:
+        while table_id not in self._table_ids or (needs_indexes and self._is_layered):
             self._check_open()
             if self._adding is None or self._adding[1].is_done:
-                self._adding = table_id, SharedResult(self._add_table(table_id))
+                self._adding = table_id, SharedResult(self._add_table(table_id, needs_indexes))
             added_id, result = self._adding
             try:
                 result.wait(self._fibers)
@@ -172,13 +173,13 @@ class PointInTimeRows:
     def scan_index_chunk(
         self, index_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], list[bytes]]:
-        view = self._table(self.catalog.index_tables[index_id])
+        view = self._table(self.catalog.index_tables[index_id], needs_indexes=True)
         return view.scan_index_chunk(index_id, low, high, limit, reverse)
 
     def scan_index_rows(
         self, index_id: int, table_id: int, low: bytes, high: bytes, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], int, bytes]:
-        return self._table(table_id).scan_index_rows(index_id, table_id, low, high, limit, reverse)
+        return self._table(table_id, needs_indexes=True).scan_index_rows(index_id, table_id, low, high, limit, reverse)
 
     def count(self, table_id: int) -> int:
         return self._table(table_id).count(table_id)

@@ -44,23 +44,24 @@ class Fibers:
         return deferred.result
 
 
-def point_in_time(job, folder, sources=()):
+def point_in_time(job, folder, sources=(), may_layer=False):
     """Returns the rows at the job's target, and the list of their directories. `sources` vary the next jobs."""
     catalog, made, sources = Catalog(), [], iter(sources)
     reported = read_catalog(job)
     for effect in reported["effects"]:
         catalog.apply(tuple(effect))
 
-    def add_table(table_id):
+    def add_table(table_id, needs_indexes):
         request = rebuild_jobs.RebuildTable(
             source=source_of({**job, **next(sources, {})}),
             to=job["to"],
             table_id=table_id,
             folder=folder / str(len(made)),
             previous=made[-1] if made else None,
+            needs_indexes=needs_indexes or not may_layer,
         )
         made.append(rebuild_jobs.rebuild_table(request, NullPipe()))
-        rows.switch(open_storage(request.folder, catalog), made[-1].table_ids)
+        rows.switch(open_storage(request.folder, catalog), made[-1].table_ids, is_layered=made[-1].is_layered)
         if request.previous:
             shutil.rmtree(request.previous.folder)
         return succeed(None)
@@ -109,14 +110,30 @@ def test_tables_of_a_checkpoint_need_few_jobs(tmp_path):
 
 
 @pytest.mark.slow
+def test_scans_read_a_checkpoint_and_later_versions_until_an_index_is_needed(tmp_path):
+    past, checkpoint = eight_tables(tmp_path)
+    job = {"to": f"index:{past.last_index}", "log": past.own_log(checkpoints=[checkpoint])}
+    rows, made = point_in_time(job, tmp_path / "past", may_layer=True)
+    expected = past.state(rows.applied_index)[1]
+    for table_id in (11, 17, 13, 15, 11):
+        values = list(expected[table_id].values())
+        assert (rows.scan_rows(table_id, None, None, 99)[0], rows.count(table_id)) == (values, len(values))
+    assert [one.is_layered for one in made] == [True] * 3
+    for table_id in (15, *range(11, 20)):
+        assert_table(rows, past, table_id)
+    assert not any(one.is_layered for one in made[3:])
+    rows.close()
+
+
+@pytest.mark.slow
 def test_tables_may_come_from_different_sources(tmp_path):
     past, checkpoint = eight_tables(tmp_path)
     past.image(1)
     past.ship()
     vault, older = {"vault": past.access, "log": None}, {"log": past.own_log()}
     job = {"to": f"index:{past.last_index}", "log": past.own_log(checkpoints=[checkpoint])}
-    rows, _ = point_in_time(job, tmp_path / "past", [{}, vault, {}, vault, older])
-    for table_id in (*range(11, 20), *range(11, 20)):
+    rows, _ = point_in_time(job, tmp_path / "past", [{}, vault, {}, vault, older], may_layer=True)
+    for table_id in (14, 16, *range(11, 20), *range(11, 20)):
         assert_table(rows, past, table_id)
     rows.close()
 
