@@ -65,6 +65,9 @@ BODIES: Final[dict[str, Callable[[Random], dict[str, Any]]]] = {
 
 QUERIES: Final[dict[str, Callable[[int], Any]]] = {
     "two fields of a drawing": lambda n: DRAWINGS.get(n % ROWS).pluck("state", "team"),
+    "whether a drawing exists": lambda n: DRAWINGS.get(n % ROWS).ne(None),
+    "whether a survey has answers": lambda n: SURVEYS.get(n % ROWS).has_fields("answers"),
+    "ten figures of a drawing": lambda n: DRAWINGS.get(n % ROWS)["figures"].slice(n, n + 10),
     "an upload without its content": lambda n: UPLOADS.get(n % ROWS).without("content"),
     "a drawing merged with its team": lambda n: DRAWINGS.get(n % ROWS).merge(
         lambda row: {"by": TEAMS.get(row["team"])}

@@ -104,7 +104,7 @@ class JsonValues:
                     raise type_error(self._name, self._find_line(row, json.dumps(key).encode()), key, found, stored)
 
     def _needs_decoding(self, text: bytes) -> bool:
-        has_marks = not self._is_exported and b'"$' in text and any(mark in text for mark in _MONGODB_MARKS)
+        has_marks = not self._is_exported and b"$" in text and any(mark in text for mark in _MONGODB_MARKS)
         return has_marks or _LONG_NUMBER in text.translate(_ZERO_DIGITS)
 
     def _convert_row(self, row: bytes) -> bytes:

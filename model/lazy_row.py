@@ -13,12 +13,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from enum import Enum, auto
 from functools import lru_cache
 from itertools import compress, repeat
 from math import inf
 from operator import contains, ne
 from sys import getsizeof
-from typing import Any, Final, TypedDict
+from typing import Any, Final, NamedTuple, TypedDict
 
 import msgspec
 
@@ -36,13 +37,29 @@ DEFAULT_CACHE_BYTES: Final = 4 << 20  # in a process without a main storage engi
 VIEW_BYTES: Final = 64  # the memory of one view
 CHARGE_BYTES: Final = 1024  # the cache's own memory for each split
 KEY_BYTES: Final = 96  # from each end of a text
+MAX_QUICKLY_SORTED: Final = 64  # members
 LENGTH: Final = None
 
 Members = dict[str, msgspec.Raw]
 """The text of each member of an object."""
 
-Step = str | int | None
-"""A field name, a position in an array, or LENGTH for the number of its elements."""
+
+class Test(Enum):
+    """The last step of a path that asks only whether its value is null or false."""
+
+    TRUTH = auto()
+    PRESENCE = auto()  # as by `has_fields`, so that a missing field causes no error
+
+
+class Span(NamedTuple):
+    """The last step of a path that reads a slice of an array."""
+
+    start: Any
+    stop: Any
+
+
+Step = str | int | Span | Test | None
+"""A field name, a position from the start of an array, or LENGTH for the number of its elements."""
 
 FieldPath = tuple[Step, ...]
 """The steps from a row to a value that is read. The first is a field name."""
@@ -55,11 +72,17 @@ _Key = tuple[int, bytes, bytes]
 _split_object: Final = msgspec.json.Decoder(Members).decode
 _split_array: Final = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _encode: Final = msgspec.json.Encoder().encode
+_encode_sorted: Final = msgspec.json.Encoder(order="sorted").encode
 _OBJECT, _ARRAY = b"{["
+_EMPTY: Final = {_OBJECT: dict, _ARRAY: list, ord('"'): str}
+_TESTS: Final = frozenset(Test)
+_ONLY_PRESENCE: Final = {Test.PRESENCE: None}
 
 
 def _join(members: Mapping[str, object]) -> bytes:
     """The encoder's own sort is quadratic if one name is out of order: 1 s for 40,000 fields."""
+    if len(members) <= MAX_QUICKLY_SORTED:
+        return _encode_sorted(members)
     names = sorted(members)
     return _encode(dict(zip(names, map(members.__getitem__, names), strict=True)))
 
@@ -76,6 +99,11 @@ def path_tree(paths: Iterable[FieldPath]) -> PathTree:
         else:
             tree[path[-1]] = None
     return root
+
+
+def has_needed_members(members: Members, tree: PathTree) -> bool:
+    """Whether no read of an object fails for a missing field. Such an error shows the whole object."""
+    return all(tree[name] == _ONLY_PRESENCE for name in tree.keys() - members.keys() - _TESTS)
 
 
 class _TooLarge(Exception):
@@ -101,7 +129,8 @@ class LazyRow:
         """Decodes a part of the row that has the same value at each of the paths.
 
         A nested value is reduced only if every step into it succeeds, so an error about it shows all of it. An array
-        keeps its length, with null for the elements that are not read. Missing top-level fields are left out.
+        keeps its length, with null for the elements that are not read. A value that is only tested may be empty.
+        Missing top-level fields are left out.
         """
         members = self.members
         return {
@@ -120,21 +149,24 @@ class LazyRow:
     def _value(self, path: FieldPath, raw: msgspec.Raw, tree: PathTree | None, limit: float) -> Any:
         text = memoryview(raw)
         if tree is not None and len(text) >= MIN_NESTED_BYTES:
-            kinds = set(map(type, tree))
+            kinds = set(map(type, tree)) - {Test}
+            if not kinds:
+                return _EMPTY[text[0]]()
             if text[0] == _OBJECT and kinds == {str}:
                 members = self._split(path, raw, _split_object)
-                if members and PTYPE_KEY not in members and tree.keys() <= members.keys():
-                    return {name: self._value((*path, name), members[name], tree[name], limit) for name in tree}
+                if members and PTYPE_KEY not in members and has_needed_members(members, tree):
+                    names = (name for name in tree if name in members)
+                    return {name: self._value((*path, name), members[name], tree[name], limit) for name in names}
             elif text[0] == _ARRAY and str not in kinds:
-                elements, positions = self._split(path, raw, _split_array), tree.keys() - {LENGTH}
+                elements, positions = self._split(path, raw, _split_array), [at for at in tree if at.__class__ is int]
                 if elements and max(positions, default=0) < len(elements):
                     array: list[Any] = [None] * len(elements)
                     for at in positions:
                         array[at] = self._value((*path, at), elements[at], tree[at], limit)
+                    for span in (slice(*step) for step in tree if step.__class__ is Span):
+                        array[span] = _decoded(_encode(elements[span]), limit)
                     return array
-        if len(text) > limit:
-            raise _TooLarge
-        return loads(text)
+        return _decoded(text, limit)
 
     def _split(self, path: FieldPath, raw: msgspec.Raw, split: Callable[[Any], Any]) -> Any:
         """Returns the members or elements of a nested value, or None if it is too deep for the parser."""
@@ -157,6 +189,12 @@ class LazyRow:
         except RecursionError:  # msgspec allows fewer levels than a row may have
             members.update({name: msgspec.Raw(dumps(value)) for name, value in loads(part).items()})
         return compact_copy(_join(members))
+
+
+def _decoded(text: bytes | memoryview, max_bytes: float) -> Any:
+    if len(text) > max_bytes:
+        raise _TooLarge
+    return loads(text)
 
 
 def _memory_of(parts: Members | list[msgspec.Raw]) -> int:
@@ -258,12 +296,21 @@ def decode_members(members: Members, names: Collection[str]) -> dict[str, Any]:
     return part
 
 
-def merged_text(left: Members, right: Members) -> bytes | None:
-    """Merges two rows, of which `right` has no `r.literal`. Returns None if both have an object in the same field."""
-    for name in left.keys() & right.keys():
-        if memoryview(left[name])[0] == _OBJECT == memoryview(right[name])[0]:
-            return None
-    return _join(left | right)
+def merged_texts(pairs: Iterable[tuple[Members, Members]]) -> list[bytes] | None:
+    """Merges rows, of which the right have no `r.literal`. Returns None if two have an object in the same field."""
+    texts = []
+    for left, right in pairs:
+        merged = left | right
+        if len(merged) < len(left) + len(right):
+            for name in left if len(left) < len(right) else right:
+                if (
+                    name in left
+                    and name in right
+                    and memoryview(left[name])[0] == _OBJECT == memoryview(right[name])[0]
+                ):
+                    return None
+        texts.append(_join(merged))
+    return texts
 
 
 @lru_cache(maxsize=512)

@@ -276,6 +276,11 @@ class Compiler:
             self._parents.pop()
 
     @property
+    def parent_term(self) -> int | None:
+        """The term whose argument is being compiled."""
+        return self._parents[-1] if self._parents else None
+
+    @property
     def literal_ok(self) -> bool:
         """Whether `r.literal` is allowed at the current position."""
         return self._literal_ok

@@ -33,7 +33,8 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import StepLimit
 from rewinddb.reql.geo.index import index_keys_of
-from rewinddb.reql.runtime.partial_decoding import decode_all, decoder, fields_read
+from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
+from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.row_code import MIN_ROWS
 from rewinddb.reql.runtime.values import MAX_YIELDS_PER_ROW, Func, begin_row
 

@@ -64,6 +64,7 @@ from rewinddb.reql.streams.parallel_scan import PartScan, ScanStrategy, read_all
 from rewinddb.reql.streams.row_sources import Stream, array_texts, as_stream, is_sequence, to_list
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_per_row
 from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.inserted_rows import MIN_QUERY_BYTES, split_inserted_rows
 from rewinddb.reql.syntax.nodes import Node, convert_at_path
 from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES, parse_query
 from rewinddb.reql.syntax.query_tags import TAGS_MARKER, TaggedParameters, pop_tags, split_tags, with_tags
@@ -390,9 +391,12 @@ class ReqlEvaluator:
 
     def _parse_and_compile(self, body: bytes, maybe_yield: Callable[[], object]) -> tuple[CompiledQuery, list[Any]]:
         """Parses a query and returns its compiled shape and literals."""
-        query = parse_query(body, maybe_yield)
+        split = split_inserted_rows(body, maybe_yield) if len(body) >= MIN_QUERY_BYTES else None
+        query = parse_query(body, maybe_yield) if split is None else split[0]
         tags = pop_tags(query)
         key, parameters = lift(query, maybe_yield if len(body) >= MAX_INLINE_QUERY_BYTES else never_yield)
+        if split is not None and key is not None:
+            parameters[query[1][1][1][1]] = split[1]  # in place of the empty array
         if len(body) >= LARGE_QUERY_BYTES:
             maybe_yield()
         shape = self._shapes.get(key) if key is not None else None

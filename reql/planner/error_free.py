@@ -17,7 +17,7 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
 from rewinddb.reql.planner.conditions import MAX_DEPTH, FieldPath, chained_arguments, plain_arguments
-from rewinddb.reql.runtime.partial_decoding import is_row
+from rewinddb.reql.runtime.read_paths import is_row
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Parameter
 from rewinddb.reql.syntax.registry import has_trait

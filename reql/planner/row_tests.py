@@ -19,7 +19,8 @@ from rewinddb.reql.planner.conditions import Subject, field_path, has_scalars_on
 from rewinddb.reql.planner.key_sets import KeySet, KeySets
 from rewinddb.reql.planner.plan import RowFilter
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read, is_worth_partial_decoding
+from rewinddb.reql.runtime.partial_decoding import is_worth_partial_decoding
+from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.syntax.ids import Term
 

@@ -146,6 +146,11 @@ class SingleSelection(Value):
             self.datum()
         return b"null" if self._text is None else self._text
 
+    @property
+    def is_large(self) -> bool:
+        """Whether a large row has been read."""
+        return self._text is not None and len(self._text) >= MIN_LAZY_BYTES
+
     def large_row(self) -> LazyRow | None:
         """The row with its offsets, if it is large, and has been read but not decoded."""
         text = self._text

@@ -13,7 +13,7 @@ from rewinddb.model.errors import Path
 from rewinddb.model.index_function import Fields
 from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, PathTree, path_tree
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import fields_read, paths_read
+from rewinddb.reql.runtime.read_paths import fields_read, paths_read
 from rewinddb.reql.streams.row_steps import RowStep, function_step
 from rewinddb.reql.syntax.output_size import growth_of
 

@@ -18,7 +18,8 @@ from rewinddb.model.index_function import Fields
 from rewinddb.model.json_size import check_size
 from rewinddb.model.lazy_row import MAX_PATHS, LazyRow, lazy_row
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, skips_most
+from rewinddb.reql.runtime.partial_decoding import skips_most
+from rewinddb.reql.runtime.read_paths import NO_FIELDS
 from rewinddb.reql.streams.operations import Operation, Rows
 
 

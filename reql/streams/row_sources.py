@@ -44,7 +44,6 @@ __all__ = [
     "NO_ROWS",
     "ArrayStream",
     "CollectRows",
-    "DrainingArrayStream",
     "IteratorStream",
     "MapRows",
     "Operation",
@@ -99,21 +98,6 @@ class ArrayStream(Stream):
             return None
         self._at = at + MAX_CHUNK
         return self._items if at == 0 and len(self._items) <= MAX_CHUNK else self._items[at : at + MAX_CHUNK]
-
-
-class DrainingArrayStream(ArrayStream):
-    """A stream that consumes its array, releasing elements as they are returned."""
-
-    __slots__ = ()
-
-    def source_chunk(self, env: Env) -> Rows | None:
-        at = self._at
-        rows = super().source_chunk(env)
-        if rows is self._items:
-            self._items = []
-        elif rows:
-            self._items[at : at + len(rows)] = [None] * len(rows)
-        return rows
 
 
 class TextArrayStream(Stream):

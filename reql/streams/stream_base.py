@@ -21,7 +21,6 @@ from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.partial_decoding import (
-    NO_FIELDS,
     PartialRows,
     decode_all,
     decode_without,
@@ -29,6 +28,7 @@ from rewinddb.reql.runtime.partial_decoding import (
     is_worth_partial_decoding,
     path_decoder,
 )
+from rewinddb.reql.runtime.read_paths import NO_FIELDS
 from rewinddb.reql.runtime.values import Value
 from rewinddb.reql.streams.operations import Operation, Rows, reads_of
 from rewinddb.reql.streams.row_edits import edits_of

@@ -13,12 +13,14 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlError
+from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import from_iso8601
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING
 
 MAX_INT: Final = d.MAX_INT
+MAX_LITERAL_ITEMS: Final = 100_000
 VALUES_PER_YIELD: Final = 1000
 _PTYPE_TEXT: Final = d.PTYPE_KEY.encode()
 _find_whole_float: Final = re.compile(rb"\.0[,}\]]").search  # those with an exponent are too large to become integers
@@ -44,11 +46,11 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
         return MISSING
     term = raw[0]
     if term == _DATUM:
-        return raw[1] if _is_canonical(raw[1]) else _canonical(copy_json(raw[1]))
+        return raw[1] if _canonical_text(raw[1]) else _canonical(copy_json(raw[1]))
     if raw[1].__class__ is not list:
         return MISSING
     if term == _MAKE_ARRAY:
-        if len(raw[1]) > 100_000:
+        if len(raw[1]) > MAX_LITERAL_ITEMS:
             return MISSING  # the array limit is checked per query
         items = []
         for value in raw[1] if len(raw[1]) < MIN_STEPWISE_ITEMS else stepwise(raw[1], pace):
@@ -67,13 +69,21 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
     return MISSING
 
 
-def _is_canonical(value: Any) -> bool:
-    """Whether parsed JSON certainly needs no conversion. Encoding a row takes a fifth of the time of walking it."""
+def literal_row_text(raw: Any) -> bytes | None:
+    """Returns the stored text of the `literal`, or None if that is not a plain object. Raises ReqlError."""
+    if raw.__class__ is list and len(raw) == 2 and raw[0] == _DATUM and (text := _canonical_text(raw[1])):
+        return compact_copy(text)
+    row = literal(raw)
+    return d.dumps(row) if row.__class__ is dict and d.PTYPE_KEY not in row else None
+
+
+def _canonical_text(value: Any) -> bytes | None:
+    """Encodes a parsed object if it certainly needs no conversion. That takes a fifth of the time of walking it."""
     try:
-        text = orjson.dumps(value, option=orjson.OPT_STRICT_INTEGER)
+        text = orjson.dumps(value, option=orjson.OPT_STRICT_INTEGER | orjson.OPT_SORT_KEYS)
     except TypeError:  # a large integer, or deep nesting
-        return False
-    return value.__class__ is dict and _PTYPE_TEXT not in text and _find_whole_float(text) is None
+        return None
+    return text if value.__class__ is dict and _PTYPE_TEXT not in text and _find_whole_float(text) is None else None
 
 
 def _literal_object(raw: dict[str, Any], pace: MaybeYield) -> Any:

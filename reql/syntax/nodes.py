@@ -34,11 +34,11 @@ class Node:
         producer: For a term that passes another's value through, returns that node (see `producer_path`).
         slot: For a variable, its slot.
         slots: For a function, the slots of its variables.
-        plan: For a term on objects, how it evaluates its other arguments.
+        plan: For a term on objects, how it evaluates its other arguments. For a tested `get`, its `run`.
         code: For a function body, the code that `row_code` generates after enough rows.
         condition: For the body of a predicate, its `FunctionCondition`, once that is needed.
         fields: For the body of a function of one row, its `fields_read`, once that is needed; else MISSING.
-        consumers: For a sort and the terms chained to it, the list of those terms, in order.
+        consumers: For a sort or a `get`, and the terms chained to it, the list of those terms, in order.
         run_inline: For a write, a non-blocking `run`. It returns None, with no effect, if the general path is needed
             (see `single_row_write`).
     """

@@ -62,7 +62,7 @@ class _Query(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=Fal
     optargs: msgspec.Raw | msgspec.UnsetType = msgspec.UNSET
 
 
-_decode: Final = msgspec.json.Decoder(_Query).decode
+decode_array_query: Final = msgspec.json.Decoder(_Query).decode
 
 
 def never_yield() -> None:
@@ -157,7 +157,7 @@ def loads_large(body: bytes, maybe_yield: Callable[[], object] = never_yield) ->
 def _loads_rows(body: bytes, maybe_yield: Callable[[], object]) -> Any:
     """Decodes the array of a query such as an insert in chunks."""
     try:
-        query = _decode(body)
+        query = decode_array_query(body)
     except UNDECODABLE:  # another shape, or invalid JSON
         parsed = orjson.loads(body)
         maybe_yield()

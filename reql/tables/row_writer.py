@@ -38,7 +38,7 @@ from rewinddb.reql.context.disk import RowChange
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NeedsYield, TimeLimit
 from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
-from rewinddb.reql.runtime.partial_decoding import tree_read
+from rewinddb.reql.runtime.read_paths import tree_read
 from rewinddb.reql.runtime.values import Func, Table, begin_row
 from rewinddb.reql.tables.stored_tables import StoredTable
 
@@ -472,10 +472,10 @@ class RowWriter:
             self._begin()
         self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
 
-    def insert_new(self, key: bytes, row: dict[str, Any]) -> bool:
+    def insert_new(self, key: bytes, row: dict[str, Any] | bytes) -> bool:
         """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait or yield.
 
-        Only if `may_insert_new`, and not for pseudo-types.
+        Only if `may_insert_new`, and not for pseudo-types. The row may be its stored text.
         """
         batch = self._batch
         if batch is not None and key in self._ahead and key not in self._pending:
@@ -491,7 +491,7 @@ class RowWriter:
         stats.was_used = True
         try:
             self._limit.until_s = 0.0
-            text = stored_text(row, self._limit.maybe_yield)
+            text = row if isinstance(row, bytes) else stored_text(row, self._limit.maybe_yield)
             if self._has_unique and self._has_uncached_entries((key, None, text)):
                 return False
             batch.put(key, None, text)

@@ -17,7 +17,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.model.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS
+from rewinddb.reql.runtime.read_paths import NO_FIELDS
 from rewinddb.reql.runtime.values import (
     Func,
     SingleSelection,

@@ -25,7 +25,7 @@ from rewinddb.model.pacing import STEP_ITEMS, stepwise
 from rewinddb.reql.compilation.call_runners import has_spread
 from rewinddb.reql.compilation.compiler import Compiler, make_func
 from rewinddb.reql.context.env import NO_ENV, Env
-from rewinddb.reql.runtime.partial_decoding import tree_read
+from rewinddb.reql.runtime.read_paths import tree_read
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,

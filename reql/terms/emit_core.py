@@ -152,6 +152,14 @@ def _object_with(generator: CodeGenerator, node: Node, names: list[Any]) -> Expr
     return generator.assign(Expression(f"fields_of_row(env, {row}, {generator.bind(dict.fromkeys(names))})"))
 
 
+@emitter(Term.GET)
+def _tested_get(generator: CodeGenerator, node: Node) -> Expression:
+    if node.plan is None:
+        raise CannotGenerate
+    generator.store_variables()
+    return generator.assign(Expression(f"{generator.bind(as_datum)}(env, {generator.bind(node.run)}(env))"))
+
+
 @emitter(Term.BRACKET, Term.GET_FIELD)
 def _field(generator: CodeGenerator, node: Node) -> Expression:
     if len(node.arguments) != 2 or node.optargs:

@@ -15,7 +15,7 @@ from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
 from rewinddb.reql.runtime.missing_field import MissingFieldError
-from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,

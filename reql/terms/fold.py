@@ -8,7 +8,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Fields
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read
+from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.values import Func, as_datum, as_func, yielding_rows
 from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
 from rewinddb.reql.syntax.ids import Term

@@ -14,7 +14,8 @@ from rewinddb.model.pacing import MaybeYield, paced, stepwise
 from rewinddb.reql.compilation.index_functions import compile_function, index_values, values_in_index
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
-from rewinddb.reql.runtime.partial_decoding import PartialRows, decode_all, decoder, fields_read
+from rewinddb.reql.runtime.partial_decoding import PartialRows, decode_all, decoder
+from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.values import (
     Func,
     Table,

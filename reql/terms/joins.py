@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Set
-from itertools import chain, islice, product, starmap, takewhile
-from typing import Any, Final, cast
+from itertools import chain, islice, product
+from typing import Any, Final
 
 from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
-from rewinddb.model.lazy_row import Members, decode_members, merged_text, split_rows
+from rewinddb.model.lazy_row import Members, decode_members, merged_texts, split_rows
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -295,6 +295,7 @@ class EqJoin(Stream):
     __slots__ = (
         "_func",
         "_index",
+        "_is_by_primary_key",
         "_is_planned",
         "_left_fields",
         "_reads",
@@ -314,6 +315,7 @@ class EqJoin(Stream):
         self._func = func
         self._table = table
         self._index = index
+        self._is_by_primary_key = index == table.source.primary_key
         self._left_fields: Decode | None = None
         self._is_planned = False
         self._reads: RowReads | None = None  # of the steps after `zip`, if only that is decoded
@@ -380,6 +382,8 @@ class EqJoin(Stream):
         if lefts is None or not self.is_plain:
             return None
         split = split_rows(list(chain.from_iterable(matches.values())), env.pace)
+        if split is not None and len(split) == len(lefts) == len(matches) - 1 and self._is_by_primary_key:
+            return list(zip(lefts, split, strict=True))  # each row has a key of its own, and so one partner
         return None if split is None else _pairs(lefts, names, _regrouped(split, matches))
 
     def texts(self, env: Env) -> list[bytes] | None:
@@ -404,10 +408,8 @@ class EqJoin(Stream):
             keys = [loads(memoryview(row[field])) if field in row else ABSENT for row in rows]
         names, matches = self._matches(env, keys)
         pairs = self._split_pairs(env, rows, names, matches)
-        if pairs is not None:
-            merged = list(takewhile(bool, starmap(merged_text, stepwise(pairs, env.pace))))
-            if len(merged) == len(pairs):
-                return cast("list[bytes]", merged)
+        if pairs is not None and (merged := merged_texts(stepwise(pairs, env.pace))) is not None:
+            return merged
         zipped = self._operate(env, _decoded_pairs(env, decode_all(lefts), names, matches), 0)
         return list(map(dumps, stepwise(zipped, env.pace)))
 
@@ -448,7 +450,7 @@ class EqJoin(Stream):
         """The texts of the table's rows under each key."""
         table = self._table
         source = table.source
-        if self._index == source.primary_key:
+        if self._is_by_primary_key:
             found = [[] if text is None else [text] for text in source.get_many(env, keys)]
         else:
             found = [_all_texts(env, source.get_all(env, table, [key], self._index)) for key in keys]

@@ -35,11 +35,11 @@ from rewinddb.model.errors import (
 )
 from rewinddb.model.index_function import Fields
 from rewinddb.model.json_size import MAX_TEXT_BYTES
-from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, Step, path_tree
+from rewinddb.model.lazy_row import MAX_PATHS, FieldPath, LazyRow, Test, path_tree
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.partial_decoding import NO_FIELDS, fields_read
+from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
@@ -140,7 +140,6 @@ class ObjectTermPlan:
 
     Attributes:
         is_result: It is the root of a query, so its value is only sent to the client, and may stay JSON text.
-        later_steps: For the brackets of `get(k)["a"]["b"][0]`, one shared list of the steps after the first.
     """
 
     __slots__ = (
@@ -152,7 +151,6 @@ class ObjectTermPlan:
         "has_stable_arguments",
         "id",
         "is_result",
-        "later_steps",
         "no_recurse",
         "nodes",
         "path",
@@ -177,7 +175,6 @@ class ObjectTermPlan:
         arguments, raw_optargs = compiler.split(raw, path)
         self.id = id
         self.is_result = False
-        self.later_steps: list[Step] | None = None
         self._spec = spec = TERMS[id]
         self.path = path
         self.poly = poly
@@ -282,7 +279,9 @@ class ObjectTermPlan:
         if not has_trait(self.id, NAMES_FIELDS) or len(leading) + len(self.nodes) > MAX_PATHS:
             return None
         paths: list[FieldPath] = []
-        return paths if _gather_paths([*leading, *(node.constant for node in self.nodes[1:])], (), paths) else None
+        if not _gather_paths([*leading, *(node.constant for node in self.nodes[1:])], (), paths):
+            return None
+        return [(*path, Test.PRESENCE) for path in paths] if self.id is Term.HAS_FIELDS else paths
 
     def dropped_names(self, env: Env, leading: tuple[Any, ...]) -> list[str] | None:
         """Returns the arguments of `without`, if they are a few constant field names."""

@@ -10,11 +10,12 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlNonExistenceError, ReqlQueryLogicError
-from rewinddb.model.lazy_row import Step, path_tree
+from rewinddb.model.lazy_row import path_tree
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
+from rewinddb.reql.runtime.read_paths import path_after
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
@@ -107,7 +108,8 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         return node
     value_node, key_node = nodes
     run_value, run_key = value_node.run, key_node.run
-    node.plan, plan.later_steps = plan, _later_steps(value_node, key_node.constant)
+    node.plan = plan
+    of_get = value_node.consumers if value_node.term == Term.GET else None  # this term, and then those after it
 
     def run(env: Env) -> Any:
         value = run_value(env)
@@ -120,7 +122,8 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
         if key.__class__ is str:
             if value.__class__ is SingleSelection:
                 if (row := value.large_row()) is not None and key in row.members:
-                    return row.read(path_tree([(key, *(plan.later_steps or ()))]))[key]
+                    later = path_after(of_get[1:], env.params) if of_get else ()
+                    return row.read(path_tree([(key, *later)]))[key]
                 value = convert_at_path(as_datum, env, value, path)
             if value.__class__ is dict and key in value and d.PTYPE_KEY not in value:
                 return value[key]
@@ -128,17 +131,6 @@ def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
 
     node.run = run
     return node
-
-
-def _later_steps(value_node: Node, key: Any) -> list[Step] | None:
-    """Adds a bracket to the chain of constant ones after a `get`, whose first then decodes only that path."""
-    if value_node.term == Term.GET:
-        return []
-    steps: list[Step] | None = value_node.plan.later_steps if value_node.plan is not None else None
-    if steps is None or not (key.__class__ is str or (key.__class__ is int and key >= 0)):
-        return None
-    steps.append(key)
-    return steps
 
 
 def _bracket(

@@ -20,7 +20,7 @@ from rewinddb.reql.planner.conditions import Subject, field_subject, pattern_con
 from rewinddb.reql.planner.key_sets import KeySets, Operands, flat_key_sets, key_sets
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.row_code import USE_FALLBACK
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,

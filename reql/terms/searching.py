@@ -10,7 +10,7 @@ from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.cursor import wait_for_changes
-from rewinddb.reql.runtime.partial_decoding import fields_read
+from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
 from rewinddb.reql.runtime.value_sets import has_value, search
 from rewinddb.reql.runtime.values import Func, as_bool, as_datum, yielding_rows

@@ -10,12 +10,14 @@ from typing import Any, Final
 from rewinddb.model import datum as d
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.lazy_row import Test
 from rewinddb.model.pacing import stepwise
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB
+from rewinddb.reql.runtime.read_paths import TESTING_TERMS, path_after
 from rewinddb.reql.runtime.values import (
     Db,
     Selection,
@@ -30,7 +32,7 @@ from rewinddb.reql.runtime.values import (
     describe_short,
 )
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.nodes import Node, convert_argument, convert_at_path
+from rewinddb.reql.syntax.nodes import Consumer, Node, convert_argument, convert_at_path
 from rewinddb.reql.syntax.registry import (
     NEVER,
     TERMS,
@@ -205,6 +207,27 @@ def get(env: Env, table: Table, key: Any) -> SingleSelection:
         return SingleSelection(table, key, table.source.get(env, key), _FROM_GET)
     except ReqlError as error:
         return _failing_selection(table, key, error)
+
+
+def _compile_get(compiler: Compiler, raw: list[Any], path: Path) -> Node:
+    """A row is not decoded if the next term only tests whether it exists."""
+    node = compiler.compile_call(TERMS[Term.GET], raw, path)
+    consumers: list[Consumer] = []
+    find, node.consumers = node.run, consumers
+
+    def run(env: Env) -> Any:
+        found = find(env)
+        if found.__class__ is SingleSelection and found.is_large:
+            is_tested = path_after(consumers[:1], env.params) == (Test.TRUTH,)
+            return SingleSelection(found.table, found.key, b"{}", _FROM_GET) if is_tested else found
+        return found
+
+    if compiler.parent_term in TESTING_TERMS:
+        node.run = node.plan = run
+    return node
+
+
+TERMS[Term.GET] = replace(TERMS[Term.GET], compile=_compile_get)
 
 
 def make_get_lazy(node: Node) -> None:

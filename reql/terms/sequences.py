@@ -14,7 +14,7 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.runtime.partial_decoding import fields_read, paths_read
+from rewinddb.reql.runtime.read_paths import fields_read, paths_read
 from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
 from rewinddb.reql.runtime.values import (
     ConstantFunc,

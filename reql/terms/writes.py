@@ -20,6 +20,7 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.atomic import abort_if_atomic, all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config, require_table
+from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
@@ -35,7 +36,6 @@ from rewinddb.reql.runtime.values import (
 )
 from rewinddb.reql.streams.row_sources import (
     MAX_CHUNK,
-    DrainingArrayStream,
     as_selection,
     grouped_value,
     over_groups,
@@ -130,24 +130,12 @@ def insert(env: Env, table: Table, documents: Any, **optargs: Any) -> dict[str, 
     elif document.__class__ is list and len(document) <= MAX_CHUNK and env.batch_error is None:
         insertion.add_all(document)  # the response waits for the commit, so the next `noreply` write need not
     else:
-        stream = (
-            DrainingArrayStream(documents) if _is_disposable(env, documents) else ungrouped_stream(env, documents, 1)
-        )
+        stream = ungrouped_stream(env, documents, 1)
         with all_or_abort(env):
             for rows in write_chunks(env, stream):
                 insertion.add_all(rows)
                 insertion.flush()
     return insertion.finish()
-
-
-def _is_disposable(env: Env, documents: Any) -> bool:
-    """Whether `documents` is a large array literal that the query does not use after this insert.
-
-    Each document can then be freed once it is written. Otherwise 60,000 documents of 1 KB would be in memory three
-    times: as query text, parsed and serialized. The evaluator caches the literals of short queries only.
-    """
-    is_large = documents.__class__ is list and len(documents) > MAX_CHUNK
-    return is_large and env.may_defer_response and any(literal is documents for literal in env.params)
 
 
 _INSERT: Final = TermSpec(
@@ -196,10 +184,15 @@ class _Insertion:
         self._keys_skipped = 0
 
     def add_all(self, rows: list[Any]) -> None:
-        """Like `add` for each row, but prefetches their keys in one read."""
+        """Like `add` for each row, but prefetches their keys in one read. They may all be texts of `inserted_rows`."""
         writer = self._writer
         is_slow = self._env.world.disk.is_slow and writer.__class__ is RowWriter
         reads_ahead = len(rows) >= MIN_PREFETCH_ROWS and self._may_insert_new
+        if rows and rows[0].__class__ is bytes:
+            if reads_ahead and not is_slow:
+                self._add_texts(rows)
+                return
+            rows = decode_all(rows)
         if is_slow:  # a bloom filter's false positive sends even a new key to the disk
             rows = list(map(self._with_key, rows))
         keys = list(map(self._plain_key, rows)) if is_slow or reads_ahead else []
@@ -214,6 +207,17 @@ class _Insertion:
         for key, row in zip(keys, rows, strict=True):
             if key is None or not writer.insert_new(key, row):
                 self.add(row)
+            elif writer.is_full:
+                writer.flush()
+
+    def _add_texts(self, texts: list[bytes]) -> None:
+        """Decodes only the key of a new row."""
+        writer = self._writer
+        keys = list(map(self._plain_key, decoder(frozenset([self._primary_key]))(texts)))
+        writer.read_ahead(list(filter(None, keys)))
+        for key, text in zip(keys, texts, strict=True):
+            if key is None or not writer.insert_new(key, text):
+                self.add(d.loads(text))
             elif writer.is_full:
                 writer.flush()
 

@@ -13,7 +13,7 @@ from rewinddb.model.lazy_row import (
     decode_members,
     differing_fields,
     lazy_row,
-    merged_text,
+    merged_texts,
     path_tree,
     split_rows,
 )
@@ -59,9 +59,9 @@ def test_operations_match_those_on_values(seed):
             left, right = split_rows([text, dumps(other)])
             assert dumps(decode_members(left, list(row)[1:])) == dumps(dict(list(row.items())[1:]))
             if any(isinstance(row.get(name), dict) and isinstance(other[name], dict) for name in other):
-                assert merged_text(left, right) is None
+                assert merged_texts([(left, right)]) is None
             else:
-                assert dumps(loads(merged_text(left, right))) == dumps(merge(row, other))
+                assert dumps(loads(*merged_texts([(left, right)]))) == dumps(merge(row, other))
 
 
 def test_only_the_paths_are_decoded():

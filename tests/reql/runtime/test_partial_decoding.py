@@ -10,7 +10,8 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.reql.compilation.index_functions import compile_function
-from rewinddb.reql.runtime.partial_decoding import decoder, fields_read
+from rewinddb.reql.runtime.partial_decoding import decoder
+from rewinddb.reql.runtime.read_paths import fields_read
 
 ROWS = [
     {"id": i, "a": i % 7, "b": {"c": i, "d": [i]}, "é": "x" * (i % 5), **({"opt": i} if i % 2 else {})}

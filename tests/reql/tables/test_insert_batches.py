@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from math import inf
+from random import Random
 from typing import Any, Final
 
 import pytest
@@ -9,8 +11,10 @@ from rethinkdb import r
 
 from rewinddb.model.datum import loads
 from rewinddb.reql.context.responses import DeferredResponse
-from rewinddb.reql.streams.row_sources import DrainingArrayStream
-from rewinddb.reql.terms import writes
+from rewinddb.reql.execution import evaluator
+from tests.model.awkward_rows import random_value
+from tests.reql.conftest import SmallWorld
+from tests.reql.tables.test_large_rows import response
 
 DOCUMENTS: list[Any] = [
     {"id": 1, "a": "new"},
@@ -64,9 +68,44 @@ def test_a_write_hook_sees_every_document(run: Any, table: Any) -> None:
     assert run(r.table("t").count(lambda row: row["hooked"])) == 20
 
 
-class TestLargeArrays:
-    """The documents of a large array are freed as they are written, with no visible effect."""
+def random_item(rng, oddity):
+    """A row as drivers or imports send it. Few are invalid, or have a term."""
+    row = {
+        "id": rng.choice([rng.randrange(300), rng.randrange(300) / 2, None]),
+        "z": random_value(rng),
+        "a": 2**60 * rng.randrange(2),
+    }
+    if rng.random() < oddity:
+        return rng.choice(
+            [7, [1, [row]], {"$reql_type$": "TIME"}, {"id": [17, [1, 0]]}, {"id": 1, "a": {"$reql_type$": "X"}}]
+        )
+    if rng.random() < 0.5:
+        return [1, row]
+    return {"id": row["id"], "at": [99, ["2020-01-02T03:04:05Z"]], "list": [2, [1.0, {"b": -0.0, "a": "é"}]]}
 
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("seed", range(20))
+def test_rows_that_are_encoded_while_parsed_give_the_same_result(seed, monkeypatch):
+    rng = Random(seed)
+    options = [{}, {"conflict": "update"}, {"conflict": "replace"}, {"return_changes": "always"}]
+    batches = [[random_item(rng, rng.choice([0, 0, 0.01])) for _ in range(size)] for size in (300, 2, 20, 20)]
+    queries = [[56, [[15, ["t"]], [2, batch]], rng.choice(options)] for batch in batches]
+    results = []
+    for min_bytes in (0, inf):
+        monkeypatch.setattr(evaluator, "MIN_QUERY_BYTES", min_bytes)
+        world = SmallWorld()
+        world.make_table("t", [])
+        texts, write = [], world.data.writing
+        world.data.writing = lambda table, query, texts=texts, write=write: (
+            texts.append(query.text) or write(table, query)
+        )
+        answers = [response(world, query) for query in (*queries, r.table("t"))]
+        results.append((answers, set(texts)))
+    assert results[0] == results[1]
+
+
+class TestLargeArrays:
     ROWS: Final = [{"id": at, "n": at % 7} for at in range(700)]
 
     def inserted(self, world: Any, query: Any) -> Any:
@@ -75,15 +114,6 @@ class TestLargeArrays:
             answer.begin(lambda error, value=None: None)
             answer = answer.answer
         return loads(answer.items[0])
-
-    def test_are_freed_as_they_are_written(self, world: Any, table: Any, monkeypatch: Any) -> None:
-        table("t", [])
-        kept = []
-        monkeypatch.setattr(writes, "DrainingArrayStream", lambda rows: kept.append(rows) or DrainingArrayStream(rows))
-        assert self.inserted(world, r.table("t").insert(self.ROWS))["inserted"] == 700
-        (rows,) = kept
-        assert rows == [None] * 700
-        assert world.run(r.table("t").order_by("id").coerce_to("array")) == self.ROWS
 
     @pytest.mark.parametrize("size", [255, 256, 257, 512, 513])
     def test_are_written_completely(self, world: Any, table: Any, size: int) -> None:

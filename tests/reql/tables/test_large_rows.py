@@ -25,11 +25,27 @@ def literal(value):
     return r.json(datum.dumps(value).decode())
 
 
-def random_function(rng, row):
-    """A function that reads one or two paths, and may show or hide the error of a missing one."""
+def random_ending(rng):
+    """Reads a value or a part of it, and may show or hide the error of a missing one."""
+    low, high, name, other = (
+        *rng.choices([*range(-4, 5), 99], k=2),
+        rng.choice(NAMES),
+        rng.choice([None, None, {}, "", []]),
+    )
     endings = [lambda x: x] * 3 + [lambda x: x.count(), lambda x: x.nth(1), lambda x: x.nth(-1), lambda x: x.default(0)]
     endings.append(lambda x: x.default(lambda message: message))
-    reads = [(random_path(rng, row), rng.choice(endings)) for _ in range(rng.randrange(1, 3))]
+    endings += [lambda x: x.slice(low, high), lambda x: x.slice(low, high, right_bound="closed"), lambda x: x.skip(low)]
+    endings += [lambda x: x.limit(high), lambda x: x.slice(low)[high], lambda x: x.slice(low, None), lambda x: x[low]]
+    endings += [lambda x: x.eq(other), lambda x: x.ne(other), lambda x: r.branch(x, 1, 2), lambda x: x.not_()]
+    endings += [lambda x: x.is_empty(), lambda x: x.has_fields(name), lambda x: x.has_fields(name, {"a": name})]
+    return rng.choice(endings)
+
+
+def random_function(rng, row):
+    """A function that reads one or two paths, of which one may be the whole row."""
+    reads = [
+        (random_path(rng, row)[: rng.choice([0, 9, 9, 9, 9])], random_ending(rng)) for _ in range(rng.randrange(1, 3))
+    ]
     return lambda row: r.expr([ending(reduce(getitem, path, row)) for path, ending in reads])
 
 
@@ -52,6 +68,8 @@ def random_queries(rng, rows):
     queries = [one[name], one.get_field(name), one.pluck(name, spec), one.has_fields(spec), one.do(function)]
     chains = [reduce(getitem, random_path(rng, row), one) for _ in range(6)]
     queries += [*chains, chains[0].default(lambda message: message), chains[1][r.expr("a") + ""]["b"], chains[2][-1][0]]
+    queries += [random_ending(rng)(value) for value in [*chains, one, T.get(-1)] * 3]
+    queries += [r.expr([key, -1]).map(lambda id: random_ending(rng)(T.get(id))), T.has_fields(name).count()]
     queries += [one.without(name, "pad"), one.without(name).keys(), one.merge(plain).keys(), T.nth(0).without("id")]
     queries += [one.merge(layer) for layer in layers] + [one.merge(plain, rng.choice(layers))]
     queries += [T.pluck(spec), T.with_fields("id", spec), T.without("pad", name), T.get_all(key, key).map(function)]
@@ -113,6 +131,13 @@ ONE = T.get(1)
 NARROW_QUERIES = {
     "a field": ONE["n"],
     "a nested field": ONE["body"]["lines"][2],
+    "whether the row exists": r.expr([ONE.ne(None), r.branch(ONE, 1, 0), ONE.not_(), ONE.do(lambda row: row.eq(None))]),
+    "whether rows exist": r.range(100).filter(lambda n: T.get(n).ne(None)).count(),
+    "whether a field exists": r.expr([ONE.has_fields("body"), ONE["body"].has_fields("none"), ONE["body"].ne(None)]),
+    "whether a function finds a field": ONE.do(lambda row: [row.has_fields("body"), row.has_fields("none")]),
+    "a scan for a field": T.has_fields("body").pluck("id"),
+    "a slice": r.expr([ONE["body"]["lines"].slice(5, 6), ONE["body"]["lines"].limit(1), ONE["body"]["lines"][-1]]),
+    "slices in a scan": T.map(lambda row: row["body"]["lines"].skip(79)),
     "an upsert": T.insert({"id": 1, "n": 3}, conflict="update"),
     "pluck": ONE.pluck("id", {"body": "title"}),
     "without": ONE.without("body"),
