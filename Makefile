@@ -75,7 +75,7 @@ dist: $(VENV)/.extra-release  ## an sdist and a wheel in dist/
 	$(BIN)/python -m build --quiet --no-isolation
 	$(BIN)/twine check --strict dist/*
 
-bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
+bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.extra-databases $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
 
 console:  ## builds the web console from console/ (needs node 20 and npm)
