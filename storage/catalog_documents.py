@@ -41,13 +41,17 @@ INDEXES_HIGH: Final = b"c4"
 KEPT_LOW: Final = b"c5"
 KEPT_HIGH: Final = b"c6"
 NEXT_ID_KEY: Final = b"c9"
+MAX_QUICKLY_SORTED_BYTES: Final = 4096
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
+_SORTING_ENCODER: Final = msgspec.msgpack.Encoder(order="sorted")
 _DECODER: Final = msgspec.msgpack.Decoder(list[tuple[Any, ...]])
 
 
 def _encode(effects: list[Effect]) -> bytes:
     """Equal documents give equal bytes. The encoder's own sort is quadratic if one key is out of order."""
+    if len(_ENCODER.encode(effects)) <= MAX_QUICKLY_SORTED_BYTES:
+        return _SORTING_ENCODER.encode(effects)
     return _ENCODER.encode(_with_sorted_keys(effects))
 
 

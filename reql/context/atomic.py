@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlCompileError, ReqlError, ReqlNonExistenceError
@@ -14,6 +14,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import QueryAborted
 
 ATOMIC_OPTION: Final = "atomic"  # the name of the run option, and a value of `read_mode`
+_UNGUARDED: Final = nullcontext()
 
 
 class AtomicAbort(QueryAborted):
@@ -26,9 +27,13 @@ def abort_if_atomic(env: Env, error: ReqlError) -> None:
         raise AtomicAbort(error)
 
 
-@contextmanager
-def all_or_abort(env: Env) -> Iterator[None]:
+def all_or_abort(env: Env) -> AbstractContextManager[None]:
     """Encloses a write in several steps. Otherwise `default` could catch its error, and keep the earlier steps."""
+    return _aborting(env) if env.is_atomic else _UNGUARDED
+
+
+@contextmanager
+def _aborting(env: Env) -> Iterator[None]:
     try:
         yield
     except ReqlNonExistenceError as error:

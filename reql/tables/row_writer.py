@@ -256,8 +256,8 @@ class RowWriter:
         self._durability = durability or source.table.options.get("durability") or "hard"
         self._stats = stats
         self._disk = env.world.disk
-        self._has_unique = UNIQUE in source.table.options
-        self._runs_functions = self._has_unique  # then the time of a row is not bounded by its size
+        self.has_unique = UNIQUE in source.table.options
+        self._runs_functions = self.has_unique  # then the time of a row is not bounded by its size
         self._loaded: Container[bytes] = ()  # the keys of the last `prefetch`
         self._checked: Container[bytes] = ()  # the keys of the rows whose unique index entries were prefetched last
         self._uses_hook = use_hook and env.world.runs_write_hooks
@@ -365,7 +365,7 @@ class RowWriter:
         if self._batch is None and not self._reopen(key, old_text):
             return False
         try:
-            must_wait = has_changed and self._has_unique and self._has_uncached_entries((key, old_text, new_text))
+            must_wait = has_changed and self.has_unique and self._has_uncached_entries((key, old_text, new_text))
             if has_changed and not must_wait:
                 self._batch.put(key, old_text, new_text)  # type: ignore[union-attr]
         except ReqlRuntimeError as violation:
@@ -424,7 +424,7 @@ class RowWriter:
             table = self._source.table
             wait_for_load(self._env, plan_old_rows(self._env, table, keys))
             self._loaded = set(keys)
-            if rows is not None and self._has_unique and self._disk.is_cold(self._table_id):
+            if rows is not None and self.has_unique and self._disk.is_cold(self._table_id):
                 changes: list[RowChange] = []
                 for key, row in zip(keys, rows, strict=True):
                     with suppress(ReqlRuntimeError):  # reported when the row is written
@@ -492,7 +492,7 @@ class RowWriter:
         try:
             self._limit.until_s = 0.0
             text = row if isinstance(row, bytes) else stored_text(row, self._limit.maybe_yield)
-            if self._has_unique and self._has_uncached_entries((key, None, text)):
+            if self.has_unique and self._has_uncached_entries((key, None, text)):
                 return False
             batch.put(key, None, text)
         except ReqlRuntimeError as error:

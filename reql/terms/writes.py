@@ -189,7 +189,7 @@ class _Insertion:
         is_slow = self._env.world.disk.is_slow and writer.__class__ is RowWriter
         reads_ahead = len(rows) >= MIN_PREFETCH_ROWS and self._may_insert_new
         if rows and rows[0].__class__ is bytes:
-            if reads_ahead and not is_slow:
+            if reads_ahead and not (is_slow and writer.has_unique):
                 self._add_texts(rows)
                 return
             rows = decode_all(rows)
@@ -214,7 +214,8 @@ class _Insertion:
         """Decodes only the key of a new row."""
         writer = self._writer
         keys = list(map(self._plain_key, decoder(frozenset([self._primary_key]))(texts)))
-        writer.read_ahead(list(filter(None, keys)))
+        writer.prefetch(valid := list(filter(None, keys)))
+        writer.read_ahead(valid)
         for key, text in zip(keys, texts, strict=True):
             if key is None or not writer.insert_new(key, text):
                 self.add(d.loads(text))
