@@ -137,7 +137,7 @@ def pid_file(path: str) -> Iterator[None]:
     try:
         fd = _lock_pid_file(file)
         if _is_another_process(_read_pid(fd)):
-            when_started(write)  # it may be a server of an earlier version, which does not lock the file
+            when_started(write)  # it may be a program that does not lock the file, such as RethinkDB
         else:
             write()
     except OSError as error:

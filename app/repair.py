@@ -30,7 +30,7 @@ from rewinddb.backup.recovery.restore.index_build import build_indexes, rebuild_
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild, scratch_directory
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.documents import VAULTS
-from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, stored_access
+from rewinddb.backup.vaults.format.access import VaultAccess, open_vault, parse_access
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.plan import LATEST, NoBaseImage
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
@@ -346,7 +346,7 @@ class _Repair:
 
     def _own_vaults(self) -> list[VaultAccess]:
         if self._record.vaults:
-            return list(map(stored_access, self._record.vaults))
+            return list(map(parse_access, self._record.vaults))
         with suppress(StorageDamaged), CheckpointReader(self._directory.rows) as rows:  # damage.json may be lost
             return [one.access for one in VAULTS.all(rows.catalog).values()]
         return []

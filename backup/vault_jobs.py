@@ -169,7 +169,6 @@ def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
             *options,
             progress_reporter(pipe),
             retires=request.retires,
-            is_scheduled=request.is_scheduled,
         )
         result = repeat_after_deletions(vault, work)
     return DeletionReport(

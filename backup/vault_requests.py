@@ -405,7 +405,6 @@ class ExpireImages(WriteRequest[DeletionReport], tag="expire", frozen=True, kw_o
     dry_run: bool = False
     running_since_ms: int | None = None
     retires: bool = True
-    is_scheduled: bool = False
 
 
 class DeleteImages(ImagesRequest[DeletionReport], tag="delete", frozen=True, kw_only=True):

@@ -7,7 +7,6 @@ own.
 from __future__ import annotations
 
 import math
-import os.path
 import re
 from pathlib import Path
 from typing import Any, Final, NoReturn
@@ -60,15 +59,9 @@ class PathArgument(click.Path):
         if value == "":
             self.fail("The name is empty.", param, ctx)
         try:
-            return super().convert(self.expand(str(value)), param, ctx)
+            return super().convert(expand_home(str(value)), param, ctx)
         except BadSetting as error:
             self.fail(str(error), param, ctx)
-
-    def expand(self, name: str) -> str:
-        """Expands `~`, unless the file exists only below a directory called `~`, where earlier versions put it."""
-        expanded = expand_home(name)
-        is_literal = expanded != name and "/" in name and os.path.lexists(name) and not os.path.lexists(expanded)
-        return os.path.abspath(name) if is_literal else expanded  # noqa: PTH100  (`resolve` would follow links)
 
 
 class ExistingDataDir(PathArgument):

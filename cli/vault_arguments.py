@@ -121,7 +121,7 @@ class VaultArguments:
         A vault of `server` may be given by name, and is then opened once it has reached the recovery target. The files
         and environment variables that its settings name must exist on this machine too.
         """
-        from rewinddb.backup.vaults.format.access import stored_access
+        from rewinddb.backup.vaults.format.access import parse_access
 
         if self.vault is None:
             return None
@@ -129,7 +129,7 @@ class VaultArguments:
             return self.open(target, image)
         with AdminClient(server) as client:
             try:
-                access = stored_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
+                access = parse_access(_wait_for_vault(client, self.vault, parse_recovery_target(target, now_ms())))
             except PermissionDenied as error:
                 error.hint = "A vault's name needs `read` on `rethinkdb.vaults`. Give its URL, or leave out --vault."
                 raise

@@ -6,7 +6,7 @@ version does not know, and every field that a released version did not store nee
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -39,9 +39,12 @@ def to_datum(value: object) -> Any:
 
 
 class Collection(Generic[DocumentT]):
-    """A named set of system documents of one type."""
+    """A named set of system documents of one type. `upgrade` converts the form that an earlier release stored."""
 
-    def __init__(self, name: str, document_type: type[DocumentT]) -> None:
+    def __init__(
+        self, name: str, document_type: type[DocumentT], upgrade: Callable[[Row], Row] = lambda row: row
+    ) -> None:
+        self.upgrade = upgrade
         self.name = name
         self._type = document_type
         self._cache: dict[str, tuple[Row, DocumentT]] = {}  # valid while the catalog has the identical stored object
@@ -95,7 +98,7 @@ class Collection(Generic[DocumentT]):
 
     def decode(self, stored: Row) -> DocumentT:
         """Converts the stored form of a document, as an effect carries it."""
-        return msgspec.convert(stored, self._type, builtin_types=(bytes,))
+        return msgspec.convert(self.upgrade(stored), self._type, builtin_types=(bytes,))
 
     def _cached(self, key: str, stored: Row) -> DocumentT:
         cached = self._cache.get(key)

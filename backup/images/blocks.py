@@ -55,6 +55,11 @@ def read_content(vault: Vault, block: ImageBlock) -> BlockContent:
     return BlockContent(block, body if is_compressed else None, plain)
 
 
+def first_key(vault: Vault, block: ImageBlock) -> bytes:
+    """Reads the block if its manifest, of 0.1.0, does not have the key."""
+    return block.low or min(read_block(vault, block)[0], default=b"")
+
+
 def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes]]:
     """Returns (keys, rows) of a block."""
     return read_content(vault, block).rows()

@@ -122,7 +122,6 @@ def expire(
             record_expired_index(vault, gap_until)
         for segment in expiry.segments:
             vault.delete(segment.name)
-        _remove_empty_directories(vault, contents, begun_before_ms)
     return ExpiryResult(expiry, leftovers)
 
 
@@ -219,14 +218,6 @@ def _leftovers(vault: Vault, contents: VaultContents, begun_before_ms: int) -> t
     started = start_times(contents)
     old = [one for one in unfinished_images(contents) if max(_time_of(one), started.get(one, 0)) < begun_before_ms]
     return tuple(image for image in old if not vault.exists(manifest_name(image)))
-
-
-def _remove_empty_directories(vault: WritableVault, contents: VaultContents, begun_before_ms: int) -> None:
-    """Removes the empty directories that earlier versions left behind when they deleted a base backup."""
-    begun = {name.split("/")[1] for name in contents.sizes}
-    for image in vault.directories(IMAGES):
-        if image not in begun and _time_of(image) < begun_before_ms:
-            vault.delete_empty(f"{IMAGES}/{image}")
 
 
 def _time_of(image: str) -> float:

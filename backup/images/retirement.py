@@ -85,7 +85,6 @@ def expire_history(
     progress: Progress = lambda what, done, total: None,
     *,
     retires: bool = True,
-    is_scheduled: bool = False,
 ) -> ExpiryResult:
     """Applies a retention policy to a cluster and its predecessors, as `expire` does to one location.
 
@@ -97,7 +96,7 @@ def expire_history(
         return expire_own(is_successor=predecessors is not None)
     own = list_checked(vault)[0]
     now_ms, uptime_s = cap_at_log_end(vault, own, now_ms), _recorded_uptime_s(own)
-    reasons = _protections(predecessors, own, is_scheduled)
+    reasons = _protections(predecessors, own)
     reasons = reasons if retires else dict.fromkeys(reasons, NOT_SELECTED)
     generations = [*_list_generations(predecessors, reasons), Generation(predecessors.own, own)]
     is_measured = predecessors.lineage.held_claim(predecessors.own) is not None
@@ -126,7 +125,7 @@ def expire_history(
 
 def check_retirable(predecessors: Predecessors, archive: ClusterArchive, progress: Progress) -> None:
     """Raises StillRequired unless an operator may delete backups of this predecessor."""
-    reason = _protections(predecessors, list_checked(predecessors.vault)[0], is_scheduled=False)[archive.cluster_id]
+    reason = _protections(predecessors, list_checked(predecessors.vault)[0])[archive.cluster_id]
     _check_deletable(predecessors, {archive: reason}, progress)
 
 
@@ -139,7 +138,7 @@ def purge_history(vault: WritableVault, image: str, cluster_ids: Collection[str]
     if predecessors is None:
         return deleted
     record_expired_index(vault, read_manifest(vault, image).log_index)
-    reasons = _protections(predecessors, list_checked(vault)[0], is_scheduled=False)
+    reasons = _protections(predecessors, list_checked(vault)[0])
     for missing in set(cluster_ids) - reasons.keys():
         raise VaultUnavailable(f"{predecessors.lineage.url} no longer lists the cluster {missing}.", "Purge again.")
     chosen = [one.archive for one in predecessors.inherited if one.archive.cluster_id in cluster_ids]
@@ -177,8 +176,8 @@ def _recorded_uptime_s(own: VaultContents) -> int:
     return 0
 
 
-def _protections(predecessors: Predecessors, own: VaultContents, is_scheduled: bool) -> dict[str, str]:
-    reasons = predecessors.protections(_recorded_uptime_s(own), is_scheduled)
+def _protections(predecessors: Predecessors, own: VaultContents) -> dict[str, str]:
+    reasons = predecessors.protections(_recorded_uptime_s(own))
     has_backup = any(one.is_whole_server and one.image not in own.damage for one in own.images)
     return {key: reason or ("" if has_backup else NO_OWN_BACKUP) for key, reason in reasons.items()}
 

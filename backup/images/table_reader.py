@@ -11,11 +11,11 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
-from functools import reduce
+from functools import cache, reduce
 from itertools import groupby
 from typing import NamedTuple
 
-from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block, read_content
+from rewinddb.backup.images.blocks import BlockContent, first_key, read_ahead, read_block, read_content
 from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, TableImage
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.packed_rows import encode_rows
@@ -54,13 +54,9 @@ def split_table(vault: Vault, table: TablePart, runs: Sequence[Blocks]) -> Itera
         return
     low = b""
     for at, run in enumerate(runs or [()], 1):
-        high = _first_key(vault, runs[at][0]) if at < len(runs) else None
+        high = first_key(vault, runs[at][0]) if at < len(runs) else None
         yield TablePart(run, [_overlapping(layer, low, high) for layer in table.changes], low, high)
         low = high or b""
-
-
-def _first_key(vault: Vault, block: ImageBlock) -> bytes:
-    return block.low or min(read_block(vault, block)[0], default=b"")
 
 
 def _overlapping(layer: Blocks, low: bytes, high: bytes | None) -> Blocks:
@@ -157,11 +153,10 @@ def _merge(old: Rows, new: Rows, applies_deletions: bool) -> Rows:
 
 
 def find_rows(vault: Vault, table: TableImage, keys: Collection[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """Yields (key, row) for those of `keys` that exist, in any order. Reads no block twice, and holds one at a time."""
+    """Yields (key, row) for those of `keys` that exist, in any order. Holds one block at a time."""
     remaining = set(keys)
     for layer in reversed(table.layers):
-        search = _look_up if all(block.first_key for block in layer) else _search
-        for key, row in search(vault, layer, sorted(remaining)):
+        for key, row in _look_up(vault, layer, sorted(remaining)):
             remaining.discard(key)
             if row != DELETED:
                 yield key, row
@@ -169,30 +164,8 @@ def find_rows(vault: Vault, table: TableImage, keys: Collection[bytes]) -> Itera
 
 def _look_up(vault: Vault, layer: Blocks, keys: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
     """Reads only the blocks whose key range has one of the sorted `keys`."""
-    lows = [block.low for block in layer]
-    for after, group in groupby(keys, lambda key: bisect_right(lows, key)):
+    low_of = cache(lambda at: first_key(vault, layer[at]))
+    for after, group in groupby(keys, lambda key: bisect_right(range(len(layer)), key, key=low_of)):
         if after:
-            yield from _probe(vault, layer[after - 1], list(group))[1]
-
-
-def _search(vault: Vault, layer: Blocks, keys: list[bytes]) -> Iterator[tuple[bytes, bytes]]:
-    """A binary search for all the sorted `keys` at once, for manifests of earlier builds, which lack first keys."""
-    if layer and keys:
-        middle = len(layer) // 2
-        before, found, after = _probe(vault, layer[middle], keys)
-        while found:
-            yield found.pop()
-        yield from _search(vault, layer[:middle], before)
-        yield from _search(vault, layer[middle + 1 :], after)
-
-
-def _probe(
-    vault: Vault, block: ImageBlock, keys: list[bytes]
-) -> tuple[list[bytes], list[tuple[bytes, bytes]], list[bytes]]:
-    """Reads a block. Returns the sorted `keys` before it, the (key, row) pairs that it has, and the keys after it."""
-    stored, rows = read_block(vault, block)
-    if not stored:
-        return keys, [], keys
-    begin, end = bisect_left(keys, stored[0]), bisect_right(keys, stored[-1])
-    positions = ((key, bisect_left(stored, key, hi=len(stored) - 1)) for key in keys[begin:end])
-    return keys[:begin], [(key, rows[at]) for key, at in positions if stored[at] == key], keys[end:]
+            rows = dict(zip(*read_block(vault, layer[after - 1]), strict=True))
+            yield from ((key, rows[key]) for key in group if key in rows)

@@ -7,22 +7,25 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Final, Self
 from uuid import uuid4
 
 from msgspec import UNSET, UnsetType, structs
 
 from rewinddb.backup.service.cron import check_cron
-from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, NAME, VaultAccess, VaultRef, parse_access, stored_access
+from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, FILE_FIELDS, NAME, VaultAccess, VaultRef, parse_access
+from rewinddb.backup.vaults.format.locations import local_directory
 from rewinddb.backup.vaults.format.manifest import FULL
 from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL
 from rewinddb.backup.vaults.format.vault import Label, check_new_url
 from rewinddb.backup.vaults.lifecycle.retention import POLICY_FIELDS, parse_policy
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.suggestions import did_you_mean
+from rewinddb.model.user_paths import expand_home
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobDocument
 from rewinddb.server.system_tables.row_parser import RowParser, checked, refuse
@@ -98,7 +101,7 @@ class VaultDocument(Document, frozen=True, kw_only=True):
 
     @property
     def access(self) -> VaultAccess:
-        return stored_access(structs.asdict(self))
+        return parse_access(structs.asdict(self))
 
     @property
     def ref(self) -> VaultRef:
@@ -220,7 +223,19 @@ class ScheduleDocument(Document, frozen=True, kw_only=True):
     runs: int = 0
 
 
-VAULTS: Final = Collection("vaults", VaultDocument)
+def _with_resolved_paths(stored: Row) -> Row:
+    """Release 0.1.0 stored paths as they were typed, and resolved them against the server's working directory."""
+    url, directory = stored["url"], local_directory(stored["url"])
+    if directory is not None and directory.startswith("/"):
+        url = url.replace(":///~", ":///./~", 1)
+    elif directory is not None:
+        absolute = expand_home(directory) if directory.startswith("~") else Path(directory).absolute()
+        url = f"{url.partition('://')[0]}://{absolute}"
+    files = {name: f"./{file}" for name in FILE_FIELDS if (file := stored.get(name) or "").startswith("~")}
+    return stored | files | {"url": url}
+
+
+VAULTS: Final = Collection("vaults", VaultDocument, _with_resolved_paths)
 BACKUPS: Final = Collection("backups", BackupJob)
 TASKS: Final = Collection("backup_tasks", TaskJob)
 SCHEDULES: Final = Collection("backup_schedules", ScheduleDocument)

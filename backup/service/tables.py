@@ -32,7 +32,7 @@ from rewinddb.backup.service.recovery_window import restorable_table
 from rewinddb.backup.service.restore.request import restores_table
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.undo.request import undos_table
-from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, FILE_FIELDS, check_no_secrets
+from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.format.locations import directory_creation_error, location_conflict
 from rewinddb.model.documents import Row, replace, to_datum
 from rewinddb.reql.context.env import Env
@@ -65,7 +65,7 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
 
     def vault_rows() -> Iterator[Row]:
         for key, stored in documents.catalog().documents(VAULTS.name).items():
-            yield {**_visible_fields(stored), **to_datum(service.vault_status(key))}
+            yield {**_visible_fields(VAULTS.upgrade(stored)), **to_datum(service.vault_status(key))}
 
     return [
         job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),
@@ -125,9 +125,8 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
         return None
     given = dict(change.new)
     must_be_creatable = old is None and given.pop(CHECK_PLACE, False) is True
-    if old is not None:  # an unchanged path that an earlier version stored as typed keeps its meaning
-        given, access = _settable_fields(change, VAULT_FIELDS), old.access.as_plain()
-        given |= {name: access[name] for name in ("url", *FILE_FIELDS) if given.get(name) == getattr(old, name)}
+    if old is not None:
+        given = _settable_fields(change, VAULT_FIELDS)
     check_key_names(given, old)
     vault = parse_vault(change.key, given, service.state.archivable_index)
     changed = [name for name in ("url", "options") if old is None or getattr(vault, name) != getattr(old, name)]
@@ -145,7 +144,7 @@ def _write_vault(service: BackupService, change: RowChange) -> Row | None:
         if vault.pause and status is not None and status.shipped_index is not None:
             vault = replace(vault, noted_index=status.shipped_index)  # the next leader cannot query a paused vault
     change.effects.append(VAULTS.put(change.catalog, change.key, vault))
-    return _visible_fields(VAULTS.row(change.catalog, change.key, vault))
+    return _visible_fields(VAULTS.upgrade(VAULTS.row(change.catalog, change.key, vault)))
 
 
 def check_key_names(given: Row, old: VaultDocument | None) -> None:

@@ -304,7 +304,6 @@ class VaultTaskRunner:
                     now_ms=self._retention_ms(),
                     dry_run=task.dry_run,
                     running_since_ms=self._running_since_ms(),
-                    is_scheduled=bool(task.schedule) or task.requested_by == RETENTION_USER,
                 )
         raise RewindError(f"The task `{task.task}` is unknown or lacks a destination.")
 

@@ -1,8 +1,7 @@
 """Finds the rows of a JSON file that consists of one object: GeoJSON, a Firebase export, or the response of a service.
 
 Such an object is also a valid row. It is unwrapped only if it holds one collection and nothing that would be lost.
-An object with other fields stays one row. If one of them may count the collection, the user has to decide: version
-0.2.0 unwrapped such objects.
+An object with other fields stays one row. If one of them may count the collection, the user has to decide.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
             assert result["lossless"] and TABLE.count().run(successor) == 3
 
 
-def test_backups_from_before_an_old_switchover_expire_only_after_a_notice(start, tmp_path):
+def test_backups_from_before_an_old_switchover_expire_only_once_it_is_settled(start, tmp_path):
     previous, url = Release("2b62f65e").install(), (tmp_path / "vault").as_uri()
     old = start("--readers", "0", command=previous)
     with old.connect() as conn:
@@ -71,13 +71,14 @@ def test_backups_from_before_an_old_switchover_expire_only_after_a_notice(start,
 
     server = start("--readers", "0", data_dir=tmp_path / "new")
     conn = server.connect()
-    assert not wait_until(lambda: issues(conn).get("backup_predecessor_expires"), "the notice")["critical"]
     done(conn, full=True)
     on(server, "verify")  # it follows the expiry after that backup
     on(server, "drill")
+    on(server, "expire")
     assert any(tmp_path.glob("vault/images/*/manifest"))
+    on(server, "promote")
+    done(conn, full=True)
     on(server, "expire")
     assert not any(tmp_path.glob("vault/images/*/manifest"))
-    wait_until(lambda: "backup_predecessor_expires" not in issues(conn), "the end of the notice")
     restore = ("restore", "--to", "latest", "--vault", url, "--data-dir", tmp_path / "restored", "--json")
     assert json.loads(subprocess.check_output([*previous, *restore]))["rows"] == 1

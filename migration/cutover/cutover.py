@@ -31,7 +31,12 @@ from rewinddb.migration.cutover.worker.messages import (
     ReadInventory,
     SourceAdmin,
 )
-from rewinddb.migration.replication.documents import REPLICATED_TABLES, SOURCES, replicas, stop_replication_effects
+from rewinddb.migration.replication.documents import (
+    REPLICATED_TABLES,
+    replicas,
+    stop_replication_effects,
+    stored_source,
+)
 from rewinddb.migration.replication.ownership import HOLDING, OWNED, Ownership, ownership
 from rewinddb.migration.replication.replicator import Replicator
 from rewinddb.model.catalog import Catalog
@@ -158,7 +163,7 @@ class Cutover(OwnerChange):
         owned = Ownership(
             state=OWNED,
             attempt=self._job.id,
-            source=SOURCES.all(catalog)[self._replicator.source.id],
+            source=stored_source(catalog, self._replicator.source.id),
             copies={key: link for key, link in REPLICATED_TABLES.all(catalog).items() if key in tables},
             users=accounts.replicated,
             salts=salts,

@@ -183,19 +183,23 @@ PER_TABLE: Final = (SYNC_STATES, COMPARISONS, PAST_GAPS, PLACEMENTS)
 NEVER_IN_SYNC: Final = SyncState(in_step=False, since_ms=0)
 
 
+def stored_source(catalog: Catalog, source_id: str) -> SourceDocument:
+    """Raises KeyError."""
+    source = SOURCES.all(catalog)[source_id]
+    if source.servers:
+        return source
+    # Release 0.6.0 recorded the source's servers only with each table.
+    return replace(source, servers=sorted({key for one in PLACEMENTS.all(catalog).values() for key in one.servers}))
+
+
 def current_source(catalog: Catalog) -> SourceDocument | None:
-    return next(iter(SOURCES.all(catalog).values()), None)
+    return next((stored_source(catalog, key) for key in catalog.documents(SOURCES.name)), None)
 
 
 def replicas(catalog: Catalog) -> dict[str, Table]:
     """Returns the local replicas by the IDs of their tables at the source."""
     by_uuid = catalog.tables_by_uuid
     return {key: by_uuid[link.table] for key, link in REPLICATED_TABLES.all(catalog).items() if link.table in by_uuid}
-
-
-def known_servers(catalog: Catalog, source: SourceDocument) -> list[str]:
-    """Returns the IDs of the source's servers. Version 0.6.0 recorded them only with each table."""
-    return source.servers or sorted({key for one in PLACEMENTS.all(catalog).values() for key in one.servers})
 
 
 def placement_of(catalog: Catalog, table_id: int) -> Placement | None:

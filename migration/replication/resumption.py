@@ -22,7 +22,6 @@ from rewinddb.migration.replication.documents import (
     ReplicatedUser,
     SourceSettings,
     current_source,
-    known_servers,
 )
 from rewinddb.migration.replication.ownership import is_owner
 from rewinddb.model.catalog import Catalog
@@ -37,7 +36,7 @@ def ending_effects(catalog: Catalog, cluster_id: str, now_ms: int) -> Iterator[E
     ended = resumable_replication(catalog)
     if ended is None and (source := current_source(catalog)) is not None:
         ended = EndedReplication(
-            source=replace(source, servers=known_servers(catalog, source), compare=None, replace=False),
+            source=replace(source, compare=None, replace=False),
             tables=dict(REPLICATED_TABLES.all(catalog)),
             users=sorted(REPLICATED_USERS.all(catalog)),
         )

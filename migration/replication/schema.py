@@ -20,8 +20,8 @@ from rewinddb.migration.replication.documents import (
     SOURCES,
     SYNC_STATES,
     ReplicaDocument,
-    known_servers,
     replicas,
+    stored_source,
 )
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
 from rewinddb.model.catalog import Catalog, Table
@@ -61,7 +61,7 @@ class SchemaSync:
         self._catalog = catalog
         self._next_id = next_id
         self._source = source
-        self._document = SOURCES.all(catalog)[source_id]
+        self._document = stored_source(catalog, source_id)
         self._links = REPLICATED_TABLES.all(catalog)
         self._databases = {name: database.uuid for name, database in catalog.databases.items()}
         self._taken = {(table.database, table.name) for table in catalog.tables.values()}
@@ -91,7 +91,7 @@ class SchemaSync:
 
     def _check_identity(self) -> None:
         document, listed = self._document, self._source.all_databases
-        connected, known = self._source.connected_servers, known_servers(self._catalog, document)
+        connected, known = self._source.connected_servers, document.servers
         if document.databases and {*document.databases, *known}.isdisjoint([*listed, *connected]):
             raise SourceIdentityChanged(
                 "The server at this address has none of the replicated databases: it belongs to another cluster, or "

@@ -12,7 +12,7 @@ from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.conf.settings import Settings
-from rewinddb.migration.replication.documents import SourceDocument, current_source, known_servers, replicas
+from rewinddb.migration.replication.documents import SourceDocument, current_source, replicas
 from rewinddb.migration.replication.ownership import is_held, is_owner
 from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.source_jobs.proving import Prover
@@ -54,7 +54,7 @@ class SourceContext:
             password_file=source.password_file,
             tls_ca_file=source.tls_ca_file,
             databases=source.databases,
-            servers=known_servers(self.backups.documents.catalog(), source),
+            servers=source.servers,
             upstream=parse_servers(upstream.servers),
             upstream_ca_file=upstream.ca_file,
         )

@@ -186,7 +186,7 @@ class AccidentReporter:
 
     def _widened(self, found: DestructiveQuery) -> DestructiveQuery:
         """Extends a range to the present if it is from a former leader, which may have recorded only some queries."""
-        selection = QueryId.parse(found.selection or found.query)
+        selection = QueryId.parse(found.selection)
         if not selection.last or found.key in self._own:
             return found
         selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
@@ -225,7 +225,7 @@ def _event(found: DestructiveQuery) -> str:
 
 
 def _ids(found: DestructiveQuery) -> str:
-    return " ".join([found.selection or found.query, *found.last_batches])
+    return " ".join([found.selection, *found.last_batches])
 
 
 def _writes_command(found: DestructiveQuery) -> str:

@@ -18,7 +18,7 @@ from operator import attrgetter, itemgetter
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, KeptTable, Table
-from rewinddb.model.documents import Collection, Document, replace
+from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.effect import DELETE_ROW, Effect
 from rewinddb.model.effect_types import DropDatabase, DropTable, KeepTable, RawEffect
 from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
@@ -59,7 +59,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
         action: `dropped`, `deleted`, `changed`, or `deleted or changed`.
         is_final: The queries so far are known to write no more, and all their rows were counted.
         is_reported: An earlier state of the run has been reported.
-        selection: The ID that covers the `queries` of the run. Release 0.8.0 has no runs, and leaves it empty.
+        selection: The ID that covers the `queries` of the run.
         last_batches: The IDs of the queries that ended the run with another text, which `selection` does not cover.
         addresses: The number of those from which they came, of which `address` is the first.
         uuid: That of a dropped table or database, which an undrop gives it again.
@@ -78,7 +78,7 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
     action: str
     is_final: bool
     is_reported: bool = False
-    selection: str = ""
+    selection: str
     last_batches: Sequence[str] = ()
     queries: int = 1
     addresses: int = 1
@@ -100,10 +100,15 @@ class DestructiveQuery(Document, frozen=True, kw_only=True):
 
     @property
     def first_index(self) -> int:
-        return QueryId.parse(self.selection or self.query).entry
+        return QueryId.parse(self.selection).entry
 
 
-FINDINGS: Final = Collection("destructive_queries", DestructiveQuery)  # those that await their report
+def _with_selection(stored: Row) -> Row:
+    """Up to release 0.10.0 a drop has none, and in 0.8.0 no query has."""
+    return stored if stored.get("selection") else stored | {"selection": stored["query"]}
+
+
+FINDINGS: Final = Collection("destructive_queries", DestructiveQuery, _with_selection)  # those that await their report
 OPEN_RUNS: Final = Collection(
     "open_write_runs", DestructiveQuery
 )  # destructive or not, for the next leader to continue
@@ -252,6 +257,7 @@ class DestructiveQueries:
         rows = sum(count(table.table_id) for table in tables)
         found = DestructiveQuery(
             query="",
+            selection="",
             shape=_shape(user, text, name),
             user=user,
             address=address,
@@ -269,7 +275,7 @@ class DestructiveQueries:
 
     def record_drop(self, found: DestructiveQuery) -> None:
         """Call once the drop has been proposed."""
-        self.on_found([replace(found, query=str(self.newest_index()))])
+        self.on_found([replace(found, query=(query_id := str(self.newest_index())), selection=query_id)])
 
     def _record_placed(self) -> None:
         queries, self._unplaced = self._unplaced, []

@@ -29,16 +29,14 @@ RUNNING_KEY: Final = "running"
 class Protection(Document, frozen=True, kw_only=True):
     """The state before the entry `first_index` was last found to be needed at `time_ms`.
 
-    `drops` has the log index of each accident that is a drop. It is None from release 0.9.0, which did not list them.
+    `drops` has the log index of each accident that is a drop.
     """
 
     first_index: int
     time_ms: int
-    drops: Sequence[int] | None = None
+    drops: Sequence[int] = ()
 
     def covers(self, kept: KeptTable) -> bool:
-        if self.drops is None:
-            return self.first_index <= kept.log_index and kept.time_ms <= self.time_ms
         return kept.log_index in self.drops
 
 
@@ -52,9 +50,9 @@ def accident_effects(catalog: Catalog, first_indexes: Iterable[int], now_ms: int
     """
     stored, key = PROTECTIONS.all(catalog), str(now_ms // MINUTE_MS)
     if indexes := list(first_indexes):
-        known = stored.get(key) or Protection(first_index=min(indexes), time_ms=now_ms, drops=())
+        known = stored.get(key) or Protection(first_index=min(indexes), time_ms=now_ms)
         kept_indexes = {kept.log_index for kept in catalog.kept.values()}
-        listed = None if known.drops is None else sorted({*known.drops, *kept_indexes.intersection(indexes)})
+        listed = sorted({*known.drops, *kept_indexes.intersection(indexes)})
         first_index = min(known.first_index, *indexes)
         yield PROTECTIONS.put(catalog, key, Protection(first_index=first_index, time_ms=now_ms, drops=listed))
     for old_key, one in stored.items():
@@ -97,5 +95,5 @@ class RunningWrites:
         self._written_ms, self._proposed = {}, None
 
     def _protect(self, catalog: Catalog, now_ms: int) -> list[Effect]:
-        self._proposed = Protection(first_index=min(self._written_ms), time_ms=now_ms, drops=())
+        self._proposed = Protection(first_index=min(self._written_ms), time_ms=now_ms)
         return [PROTECTIONS.put(catalog, RUNNING_KEY, self._proposed)]

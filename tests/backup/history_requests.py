@@ -19,7 +19,7 @@ from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.service.time_travel import rebuild_jobs
-from rewinddb.backup.vaults.format.access import VaultRef, stored_access
+from rewinddb.backup.vaults.format.access import VaultRef, parse_access
 from rewinddb.model.clock_steps import parse_steps
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
@@ -57,7 +57,7 @@ def log_info(fields: Fields) -> LocalLogInfo:
 def source_of(job: Fields) -> HistorySource:
     vault, log = job.get("vault"), job.get("log")
     return HistorySource(
-        vault=vault and VaultRef(stored_access(vault), job.get("is_known", False), job.get("cluster_id")),
+        vault=vault and VaultRef(parse_access(vault), job.get("is_known", False), job.get("cluster_id")),
         log=log and log_info(log),
         now_ms=job.get("now_ms", 0),
         own_images=job.get("own_images", {}),

@@ -82,7 +82,6 @@ issues:
   branches_full: Branches have reached `branches.max_bytes` and refuse writes
   erasure_not_in_vault: "A vault has not received the [erasure list](erasure.md#the-erasure-list). Make it available again"
   erasure_not_in_predecessor: "Erasures do not apply to the [backups from before a recovery](succession.md#erasures) until `rewinddb promote`"
-  backup_predecessor_expires: "Retention will begin to delete the [backups of an earlier cluster](succession.md#backups-of-predecessors). Hold those that you need"
   certificate_expires: A certificate expires within two weeks. Critical once it has expired
   certificate_unusable: A reloaded certificate is unusable, so the previous one remains in use
   clock_leap: "The system clock jumped away from [log time](clocks.md)"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
-from functools import cache, partial
+from functools import partial
 from itertools import islice, takewhile
 from pathlib import Path
 from typing import Final
@@ -25,7 +25,7 @@ from rewinddb.backup.vaults.format.row_filter import hashed_rows_of
 from rewinddb.model.catalog import Table
 from rewinddb.model.effect import decode_stored, encode, is_packed, packed_contents, payload_row_changes
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, RawEffect, SingleRowEffect, named
-from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, Erasure, ErasureList
+from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
 from rewinddb.model.kept_tables import reaching_kept_tables
 from rewinddb.model.key_hashes import key_hash
@@ -52,7 +52,6 @@ class _ErasedLog(TransformedLog):
     def __init__(self, log: Log, erased: ErasureList) -> None:
         super().__init__(log, partial(hide_in_entries, erased))
         self._erased = erased
-        self._keys_of = cache(self._read_keys)
 
     def summaries(self, first: int, last: int) -> Iterator[list[KeyFilter]]:
         return self._log.summaries(first, last)
@@ -60,23 +59,10 @@ class _ErasedLog(TransformedLog):
     def erased_hashes(self, table_id: int, log_index: int) -> Collection[int] | None:
         hashes: set[int] = set()
         for erasure in self._erased.after(table_id, log_index):
-            if erasure.hides_all_of(table_id):
+            if erasure.hides_all_of(table_id) or (hashed := erasure.hashed_in(table_id)) is None:
                 return None
-            if (hashed := erasure.hashed_in(table_id)) is not None:
-                hashes.update(hashed.key_hashes)
-            elif len(keys := self._keys_of(erasure)) == len(erasure.keys.digests):
-                hashes.update(key_hash(table_id, key) for key in keys)
-            else:
-                return None
+            hashes.update(hashed.key_hashes)
         return hashes
-
-    def _read_keys(self, erasure: Erasure) -> set[bytes]:
-        """For an erasure of an earlier release. Its own entry deletes those of its rows that still existed."""
-        with suppress(RewindError):  # then all writes to its tables are read
-            for entry in self._log.read(erasure.log_index, erasure.log_index):
-                changes = payload_row_changes(entry.payload, dict(erasure.tables))
-                return {key for _, key, _ in changes if key in erasure.keys}
-        return set()
 
 
 def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterator[LogEntry]:

@@ -3,8 +3,8 @@
 The leader keeps the `Handover` document up to date. It stores a copy of the cluster's claim, which other vaults need,
 and counts the hours of operation after which the predecessor's backups may expire.
 
-Three issues are reported: the predecessor replicated a source that this cluster does not, an erasure does not reach the
-predecessor's backups, or retention is about to start deleting those backups.
+Two issues are reported: the predecessor replicated a source that this cluster does not, or an erasure does not reach
+the predecessor's backups.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.formatting import format_duration
 from rewinddb.model.issue import Issue
 from rewinddb.model.succession import SETTLED_AFTER_S, Handover, handover_of
 from rewinddb.server.host.background_task import document_update_task
@@ -93,12 +92,3 @@ class HandoverRecorder:
                     f"returns erased rows. {EXTENDING_ERASURES}"
                 )
                 yield Issue.warning("erasure_not_in_predecessor", vault.name, text, {"vault": vault.name})
-            remaining_s = SETTLED_AFTER_S - handover.uptime_s
-            if standing.unannounced and vault.retention and handover.claim is not None and remaining_s > 0:
-                text = (
-                    f"In {format_duration(remaining_s)}, the retention policy of vault {vault.name} begins to delete "
-                    f"the backups of the earlier cluster {' and '.join(standing.unannounced)}. `rewinddb expire "
-                    "--dry-run` lists them, and `rewinddb hold NAME` keeps one."
-                )
-                info = {"vault": vault.name, "cluster_ids": standing.unannounced}
-                yield Issue.warning("backup_predecessor_expires", vault.name, text, info)

@@ -59,7 +59,6 @@ class Standing(Struct, frozen=True, kw_only=True):
     Attributes:
         misdirection: why the vault's URL does not lead to it, or "".
         inherited: the IDs of the predecessors that still have backups or log.
-        unannounced: those that were replaced under a version that never deleted a predecessor's backups.
         unclaimed: the clusters in its history whose erasures do not reach older backups, for lack of a claim.
     """
 
@@ -68,7 +67,6 @@ class Standing(Struct, frozen=True, kw_only=True):
     ancestors: tuple[str, ...] = ()
     misdirection: str = ""
     inherited: list[str] = []
-    unannounced: list[str] = []
     unclaimed: list[str] = []
 
 
@@ -211,7 +209,6 @@ def _standing(vault: Vault, succession: Succession, known: Sequence[ClusterArchi
         ancestors=lineage.ancestors(own),
         misdirection=lineage.misdirection(own) if own.has_data and own.is_restorable else "",
         inherited=[one.archive.cluster_id for one in with_data],
-        unannounced=[one.archive.cluster_id for one in with_data if one.successor.predecessor_index is None],
         unclaimed=[one.successor.cluster_id for one in inherited if not lineage.is_claimed(one.successor)],
     )
 

@@ -53,7 +53,6 @@ from rewinddb.operating_system.os_calls import boot_seconds
 LEASE_TIMEOUT_S: Final = 45.0
 """Longer than a disconnected writer needs to retry and write its next token."""
 CONTESTED_LEASE_TIMEOUT_S: Final = 300.0  # applies once the other server has been seen writing
-LEGACY_WRITER_TIMEOUT_S: Final = 25.0  # versions without a lease write a mark every 10 s
 POLL_INTERVAL_S: Final = 3.0  # polling interval while waiting for the lease
 VISIBILITY_DELAY_S: Final = 1.5  # time for a concurrently written token to become visible
 MAX_TOKENS_IN_USE: Final = 4  # of the tokens before the newest, those that a server may still take for its own
@@ -266,9 +265,7 @@ class WriterLease:
         else:
             self._idle_s += min(now_s - self._checked_s, 3 * POLL_INTERVAL_S)  # exclude time spent suspended
         self._seen, self._checked_s = seen, now_s
-        needed_s = (
-            LEGACY_WRITER_TIMEOUT_S if last is None else CONTESTED_LEASE_TIMEOUT_S if self._is_seen else LEASE_TIMEOUT_S
-        )
+        needed_s = CONTESTED_LEASE_TIMEOUT_S if self._is_seen else LEASE_TIMEOUT_S
         if self._idle_s >= needed_s:
             self._checked_s, self._is_seen = None, False
             return True
@@ -279,8 +276,6 @@ class WriterLease:
                 f"{text} It takes over once the other one is silent for {needed_s:.0f} seconds.", is_seen=True
             )
         text = f"{holder} was the last one to write into the vault {self._vault.url}."
-        if last is None:
-            text = f"The vault {self._vault.url} was last written by a version without writer leases."
         raise LeaseHeld(
             f"{text} This server waits {needed_s:.0f} seconds to see whether that one is still writing.", is_seen=False
         )

@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from rewinddb.backup.vaults.format.locations import absolute_url, resolve_stored_url
+from rewinddb.backup.vaults.format.locations import absolute_url
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, load_keyring
 from rewinddb.backup.vaults.format.vault import RETRY_DELAYS_S, Vault, VaultUnavailable, check_new_url, check_url
@@ -92,15 +92,6 @@ def parse_access(plain: Mapping[str, Any]) -> VaultAccess:
     if missing is not None:
         raise BadSetting(f"A vault needs a `name` and a `url`; it has no `{missing}`.")
     return VaultAccess(**given)
-
-
-def stored_access(document: Mapping[str, Any]) -> VaultAccess:
-    """Parses the settings in a stored system document.
-
-    Earlier versions stored paths as typed and resolved relative ones against the server's working directory.
-    """
-    files = {name: f"./{file}" for name in FILE_FIELDS if (file := document.get(name) or "").startswith("~")}
-    return parse_access({**document, **files, "url": resolve_stored_url(document["url"])})
 
 
 def access_for_url(url: str, key_file: str = "", passphrase_file: str = "", options_file: str = "") -> VaultAccess:

@@ -53,18 +53,6 @@ def absolute_url(url: str) -> str:
     return f"{scheme}://{name}"
 
 
-def resolve_stored_url(url: str) -> str:
-    """Interprets a URL that an earlier version stored as typed.
-
-    A relative path is resolved against the server's working directory.
-    """
-    directory = local_directory(url)
-    if directory is None or directory.startswith("/"):
-        return url.replace(":///~", ":///./~", 1) if directory is not None else url
-    scheme = url.partition("://")[0]
-    return f"{scheme}://{expand_home(directory) if directory.startswith('~') else Path(directory).absolute()}"
-
-
 def urls_overlap(one: str, other: str) -> bool:
     """Whether two URLs name the same location or one contains the other. Does not follow symlinks."""
     first, second = _parts(one), _parts(other)

@@ -16,7 +16,6 @@ from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.claims import ClaimName, list_claims, newest_name
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.inheritance.stopped import read_final_state
 from rewinddb.backup.vaults.lifecycle.holds import has_traces
 from rewinddb.backup.vaults.planning.lineage import NOT_PROMOTED, ClusterArchive, Inherited, Lineage
 from rewinddb.backup.vaults.planning.successors import has_predecessor, read_lineage
@@ -52,18 +51,9 @@ class Predecessors:
         archives = (one.archive for one in reversed(self.inherited))
         return next((one for one in archives if has_traces(self.vault.at(one.url), image)), None)
 
-    def protections(self, uptime_s: int, is_scheduled: bool = False) -> dict[str, str]:
-        """Returns, by predecessor ID, the reason for keeping its backups, or "" (see `Lineage.protections`).
-
-        The claims of earlier versions do not say whether a predecessor was demoted, so that is read from its log.
-        """
-        demoted = []
-        for older, newer, _, _ in self.inherited if self.lineage.held_claim(self.own) else ():
-            if newer.predecessor_index is None and newer.predecessor == older.short_id:
-                state = read_final_state(self.vault, older)
-                if state is not None and state.is_demoted and state.stop_index <= (newer.fork_index or 0):
-                    demoted.append(older.cluster_id)
-        return self.lineage.protections(self.own, uptime_s, demoted, is_scheduled)
+    def protections(self, uptime_s: int) -> dict[str, str]:
+        """Returns, by predecessor ID, the reason for keeping its backups, or "" (see `Lineage.protections`)."""
+        return self.lineage.protections(self.own, uptime_s)
 
     @property
     def data_dir(self) -> Path | None:

@@ -117,7 +117,7 @@ def history_gaps(vault: Vault, joined: VaultContents, parts: Sequence[LogPart]) 
     for _, (newer, first_index, _) in pairwise(parts):
         if newer.predecessor_index is not None:  # this vault was behind when the predecessor was lost
             never_kept.append((newer.predecessor_index + 1, first_index - 1))
-        else:  # the retention of earlier versions has deleted log after the fork without a record
+        else:  # without that record, the log up to the first base backup may never have been here
             never_kept.append((first_index, min((one for one in full if one >= first_index), default=0)))
     for first, last in missing_entries(joined.images, joined.segments, joined.marks, max(expired)):
         yield first, last, max(full) < last or bool(IndexRanges(never_kept).gaps(first, last))

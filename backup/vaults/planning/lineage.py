@@ -43,7 +43,6 @@ RUNNING_MS: Final = 30_000  # a running cluster writes into its vault more often
 NOT_PROMOTED: Final = "this cluster does not hold the vault's newest claim"
 NOT_CURRENT: Final = "the vault's URL does not lead to this cluster"
 NOT_SETTLED: Final = "the handover may be a rehearsal; seven days of operation or `rewinddb promote` settle it"
-NOT_ANNOUNCED: Final = "it is deleted automatically only seven days after the upgrade, or by `rewinddb expire`"
 
 
 class AmbiguousCluster(RewindError):
@@ -96,7 +95,7 @@ class ClusterArchive:
 
     @property
     def predecessor_index(self) -> int | None:
-        """Where its predecessor's log ended when it was created. Versions up to 0.5.0 did not record that."""
+        """Where its predecessor's log ended when it was created, if that is recorded."""
         return None if self.ancestry is None else self.ancestry.predecessor_index
 
     @property
@@ -461,9 +460,7 @@ class Lineage:
             and (one.cluster_id in related or archive in self.predecessors(one))
         ]
 
-    def protections(
-        self, archive: ClusterArchive, uptime_s: int, demoted: Collection[str] = (), is_scheduled: bool = False
-    ) -> dict[str, str]:
+    def protections(self, archive: ClusterArchive, uptime_s: int) -> dict[str, str]:
         """Decides whether a cluster may delete the backups of its predecessors.
 
         The result maps each predecessor's ID to the reason for keeping its backups, or to "" if there is none.
@@ -472,19 +469,15 @@ class Lineage:
 
         Args:
             uptime_s: how long the cluster has run since its promotion, according to its `Handover`.
-            demoted: the IDs of the predecessors whose log shows that they were demoted at the fork.
-            is_scheduled: no operator has requested this deletion.
         """
         claim, is_recent, found = self.held_claim(archive), uptime_s < SETTLED_AFTER_S, {}
         reason = NOT_PROMOTED if claim is None else NOT_CURRENT if self.misdirection(archive) else ""
         settled = () if claim is None else claim.content.ancestors[: claim.content.settled]
         # In A ──► B ──► C, suppose that A was demoted, but C is only a rehearsal. B is then still production, and may
         # need A's backups. So the walk begins at B, and keeps the first reason that it finds.
-        for older, newer, _, _ in reversed(self.inherited(archive)):
-            if is_recent and older.short_id not in settled and older.cluster_id not in demoted:
+        for older, *_ in reversed(self.inherited(archive)):
+            if is_recent and older.short_id not in settled:
                 reason = reason or NOT_SETTLED
-            if is_recent and is_scheduled and newer.predecessor_index is None:
-                reason = reason or NOT_ANNOUNCED
             found[older.cluster_id] = reason
         return found
 

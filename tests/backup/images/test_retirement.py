@@ -124,7 +124,6 @@ SETTLED = {
     "demotion": lambda first: first.switch_over(B),
     "seven days": lambda first: first.fail_over(B).run_for(SETTLED_AFTER_S),
     "operator": lambda first: first.recover(B).claim(Claim(A, (), (A[:8],), 1)),
-    "demotion in 0.5.0": lambda first: first.demote().recover(B, records_end=False).claim(Claim(A)),
 }
 
 
@@ -142,12 +141,12 @@ def test_settled_predecessor_expires_once_its_successor_has_a_backup(first, kind
     member.check_restores(member.last_index - 2)
 
 
-def test_scheduled_deletion_after_an_upgrade_waits_seven_days(first):
-    second, before = SETTLED["demotion in 0.5.0"](first), first.data()
+def test_switchover_whose_claim_does_not_record_the_demotion_waits_seven_days(first):
+    second, before = first.demote().recover(B, records_end=False).claim(Claim(A)), first.data()
     second.back_up()
-    assert "upgrade" in expire(second, is_scheduled=True).notes[0] and first.data() == before
+    assert expire(second).notes and first.data() == before
     second.run_for(SETTLED_AFTER_S).back_up()
-    expire(second, is_scheduled=True)
+    expire(second)
     assert first.data() == set()
 
 

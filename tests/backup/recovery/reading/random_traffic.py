@@ -14,7 +14,7 @@ from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories, rea
 from rewinddb.backup.recovery.queries.undo_targets import UndoFilter
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading.history_source import HistorySource
-from rewinddb.backup.vaults.format.access import VaultRef, stored_access
+from rewinddb.backup.vaults.format.access import VaultRef, parse_access
 from rewinddb.model.clock_steps import ClockStep
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import PutSystem
@@ -142,7 +142,7 @@ class RandomTraffic(ScriptedHistory):
         """With a vault, the local log has only the last third."""
         first, vault = 1, None
         if has_vault:
-            first, vault = self.last_index * 2 // 3, VaultRef(stored_access(self.access))
+            first, vault = self.last_index * 2 // 3, VaultRef(parse_access(self.access))
             ends = [0, *sorted(self.rng.sample(range(1, first), 6)), first + 20]
             self.ship(*((before + 1, last) for before, last in pairwise(ends)))
             self.image(1)

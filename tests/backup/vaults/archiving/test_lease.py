@@ -13,7 +13,6 @@ from fsspec.implementations.memory import MemoryFileSystem
 from rewinddb.backup.vaults.archiving.lease import (
     CONTESTED_LEASE_TIMEOUT_S,
     LEASE_TIMEOUT_S,
-    LEGACY_WRITER_TIMEOUT_S,
     POLL_INTERVAL_S,
     VISIBILITY_DELAY_S,
     LeaseHeld,
@@ -285,7 +284,7 @@ def test_writer_without_leases_is_detected_by_its_marks(world):
         vault.put(f"marks/0000000000000005-{number:012x}", b"")
         vault.delete(f"marks/0000000000000005-{number - 1:012x}")
     assert world.error.is_seen
-    assert world.wait(copy, 60) <= LEGACY_WRITER_TIMEOUT_S + 3 * POLL_INTERVAL_S
+    assert world.wait(copy, 2 * CONTESTED_LEASE_TIMEOUT_S) <= CONTESTED_LEASE_TIMEOUT_S + 3 * POLL_INTERVAL_S
 
 
 def test_simultaneous_tokens_are_resolved_after_the_visibility_delay(world, original):
@@ -545,7 +544,7 @@ def test_any_change_restarts_and_lengthens_the_wait(small, name):
 def test_vault_without_tokens_is_waited_for(small):
     OfflineVault(small.url).put(segment_name(1, 7).name, b"")
     lease = small.server(small.folder("a"))
-    assert small.wait(lease, LEGACY_WRITER_TIMEOUT_S) is None and "without writer leases" in str(small.error)
+    assert small.wait(lease, LEASE_TIMEOUT_S) is None and "Another server" in str(small.error)
     small.s += POLL_INTERVAL_S
     assert lease.acquire()
 

@@ -16,7 +16,6 @@ from rewinddb.backup.vaults.format.access import (
     open_vault,
     parse_access,
     prepare_for_writing,
-    stored_access,
 )
 from rewinddb.model.errors import BadSetting
 from tests.backup.vault_kit import CLUSTER, OfflineVault, new_vault
@@ -64,7 +63,7 @@ def test_invalid_settings_are_rejected(fields, why):
 def test_valid_settings_are_kept_as_given(fields):
     access = parse_access({"key_file": None, "retention": {}, **ROW, **fields})
     assert access.as_plain() == {**VaultAccess(**ROW).as_plain(), **fields}
-    assert stored_access(access.as_plain()) == access
+    assert parse_access(access.as_plain()) == access
 
 
 def test_vault_is_opened_with_its_settings():
@@ -145,7 +144,7 @@ def test_work_fails_if_the_vault_disappears_meanwhile(befell):
 
 def test_stored_vault_with_a_nested_secret_still_opens():
     stored = {"name": "v", "url": "abfs://c/v", "options": {"account_key": "x"}}
-    assert stored_access(stored).options == {"account_key": "x"}
+    assert parse_access(stored).options == {"account_key": "x"}
     assert find_secret(stored) == "options.account_key"
 
 

@@ -4,9 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.stores.factory import open_store
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
-from rewinddb.backup.vaults.format.access import FILE_FIELDS, access_for_url, open_vault, parse_access, stored_access
+from rewinddb.backup.vaults.format.access import FILE_FIELDS, access_for_url, open_vault, parse_access
 from rewinddb.backup.vaults.format.locations import (
     directory_creation_error,
     directory_url,
@@ -105,11 +106,13 @@ def test_paths_stored_by_earlier_versions_keep_their_meaning(tmp_path, home):
         ("file:///~/backups", "/./~/backups"),
         ("file:///srv", "/srv"),
     ):
-        access = stored_access({"name": "v", "url": url, "key_file": "~/key", "options_file": "options"})
+        access = VAULTS.decode(
+            {"id": "1", "name": "v", "url": url, "key_file": "~/key", "options_file": "options"}
+        ).access
         assert open_store(access.url, {})[1] == expected
         assert parse_access(access.as_plain()) == access
         assert (access.key_file, access.options_file) == (f"{started}/~/key", f"{started}/options")
-    assert stored_access({"name": "v", "url": "s3://b/x"}).url == "s3://b/x"
+    assert VAULTS.decode({"id": "1", "name": "v", "url": "s3://b/x"}).url == "s3://b/x"
 
 
 def test_equivalent_urls_overlap():
