@@ -6,19 +6,19 @@ a thread or open a file, since a fork inherits neither its parent's threads nor 
 
 from __future__ import annotations
 
-import gc
 import signal
 
-import uvloop  # noqa: F401
-from twisted.internet import asyncioreactor  # noqa: F401
+from rewinddb.operating_system.fast_imports import gc_paused_for_imports
 
-import rewinddb.app.assembly
-import rewinddb.app.lifecycle  # noqa: F401
-from rewinddb.app.branch_server import serve
+with gc_paused_for_imports():  # it also freezes them, or else a collection would touch each and defeat copy-on-write
+    import uvloop  # noqa: F401
+    from twisted.internet import asyncioreactor  # noqa: F401
+
+    import rewinddb.app.assembly
+    import rewinddb.app.lifecycle  # noqa: F401
+    from rewinddb.app.branch_server import serve
 
 __all__ = ["serve"]
 
-gc.collect()
-gc.freeze()  # otherwise the collector would touch every object and defeat copy-on-write
 for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
     signal.signal(number, signal.SIG_IGN)  # it exits with the server, whose branches must stop cleanly
