@@ -12,7 +12,7 @@ from integration.kit.byte_search import files_with
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
 from integration.kit.readers import BY_READERS, readers_of
-from integration.kit.vaults import SYSTEM, add_vault, done, moment, shipped
+from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 
@@ -84,7 +84,8 @@ def test_user_undoes_only_their_own_tagged_writes(server, conn):
     with r.connect("127.0.0.1", server.port, user="app") as own:
         for key, writer in enumerate((own, conn)):
             posts.insert({"id": key}).run(writer, tags={"request": "shared"})
-        done(own, "undos", tags={"request": "shared"}, since=since)
+        assert "Add `--by app`" in job(own, "undos", tags={"request": "shared"}, since=since)[1]
+        done(own, "undos", tags={"request": "shared"}, since=since, user="app")
     assert list(posts.run(conn)) == [{"id": 1}]
 
 

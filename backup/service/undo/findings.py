@@ -77,8 +77,6 @@ def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[s
         yield f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
     yield from sorted(set(_renaming_warnings(found.tables.values(), catalog))) if row.into is None else ()
     yield from describe_uncovered(found.checked.uncovered if found.checked else ())
-    if row.tags and row.requested_by != ADMIN:
-        yield f"It covers only the writes of `{row.requested_by}`. Only `{ADMIN}` may undo those of other users."
     if found.is_widened:
         yield WIDENED_WARNING
     yield from _expiry_warnings(row, found, catalog)

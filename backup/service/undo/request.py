@@ -344,8 +344,8 @@ def restrict_to_user(job: UndoJob, undos: Iterable[UndoJob]) -> UndoJob:
         return job
     if job.user not in (None, user) or job.is_of_period:
         raise refuse(f"Only `{ADMIN}` may undo queries of others.")
-    if job.where and job.user is None and not job.tags:
-        raise refuse(f"`where` alone selects the writes of all users. Add `--by {user}` to undo only your own.")
+    if (job.where or job.tags) and job.user is None:
+        raise refuse(f"`where` and `tags` select the writes of all users. Add `--by {user}` to undo only your own.")
     return replace(job, user=user)
 
 
