@@ -296,6 +296,12 @@ def decode_members(members: Members, names: Collection[str]) -> dict[str, Any]:
     return part
 
 
+def decode_field(rows: Iterable[Members], name: str) -> list[Any]:
+    """Decodes one field of each row, with null where it is missing."""
+    values: list[Any] = loads(_encode([row.get(name) for row in rows]))
+    return values
+
+
 def merged_texts(pairs: Iterable[tuple[Members, Members]]) -> list[bytes] | None:
     """Merges rows, of which the right have no `r.literal`. Returns None if two have an object in the same field."""
     texts = []

@@ -10,7 +10,7 @@ from rewinddb.model import order
 from rewinddb.model.datum import dumps, expect, loads, merge, merge_plain
 from rewinddb.model.errors import THE_TERM, Path, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.index_function import Decode
-from rewinddb.model.lazy_row import Members, decode_members, merged_texts, split_rows
+from rewinddb.model.lazy_row import Members, decode_field, decode_members, merged_texts, split_rows
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
@@ -405,7 +405,7 @@ class EqJoin(Stream):
         if rows is None or field is None:
             keys = self._keys_in(lefts)
         else:
-            keys = [loads(memoryview(row[field])) if field in row else ABSENT for row in rows]
+            keys = decode_field(rows, field)  # a missing key, like null, has no partner
         names, matches = self._matches(env, keys)
         pairs = self._split_pairs(env, rows, names, matches)
         if pairs is not None and (merged := merged_texts(stepwise(pairs, env.pace))) is not None:
