@@ -21,6 +21,8 @@ MAX_TEXT_BYTES: Final = 128 << 20
 MAX_SHOWN_BYTES: Final = 1 << 20
 """The limit for a datum in an error message."""
 
+MAX_COMPARED_FIELDS: Final = 256  # without yielding
+
 CHECK_JSON_SIZE: Final[ContextVar[bool]] = ContextVar("careful", default=False)
 """Whether the running query has functions, and so may produce shared substructures."""
 
@@ -31,7 +33,9 @@ def check_json_size(datum: Datum, pace: MaybeYield = never_yield, edited: Datum 
     `edited` is an object of which the datum is a new version, and whose text is far below the limit. The fields that
     both share need not be visited.
     """
-    unknown = datum if edited is None else {name: one for name, one in datum.items() if edited.get(name) is not one}
+    unknown = datum
+    if edited is not None and len(datum) <= MAX_COMPARED_FIELDS:
+        unknown = {name: one for name, one in datum.items() if edited.get(name) is not one}
     if (datum.__class__ is list or datum.__class__ is dict) and not _is_small(unknown, MAX_TEXT_BYTES, pace):
         check_size(_size(datum, {}, pace))
 

@@ -38,7 +38,7 @@ class RowCache:
     """
 
     __slots__ = (
-        "_absent",
+        "_absent", "_batch",
         "_buffer",
         "_evicted",
         "_filled_buffer",
@@ -65,6 +65,7 @@ class RowCache:
         self._old: dict[bytes, bytes] = {}
         self._evicted: dict[bytes, bytes] = {}  # not searched; values are freed from here a few at a time
         self._absent: set[bytes] = set()
+        self._batch: dict[bytes, bytes | None] = {}  # the last read of more than LOOKUP_KEYS
         self.shrink(limit_bytes, buffer)
         self._filled_buffer: CacheBuffer | None = None  # the buffer, once something was put into it
 
@@ -123,10 +124,14 @@ class RowCache:
         return found
 
     def _get_uncached(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Reads values without caching them, but records which keys are absent."""
+        """Keeps the values only until the next write, and records which keys are absent."""
         if self._absent.issuperset(keys):
             return [None] * len(keys)
+        if all(map(self._batch.__contains__, keys)):  # an update has read them, and is now applied
+            return list(map(self._batch.__getitem__, keys))
         found = self._read_many(keys)
+        fits = sum(map(len, filter(None, found))) <= self._largest_bytes
+        self._batch = dict(zip(keys, found, strict=True)) if fits else {}
         if None in found:
             self._note_absent([key for key, value in zip(keys, found, strict=True) if value is None])
         return found
@@ -191,6 +196,7 @@ class RowCache:
         Only keys that are already cached get their new value. Otherwise a bulk load would evict everything else, and
         few rows are read right after insertion.
         """
+        self._batch = {}
         young, old, evicted, absent = self._young, self._old, self._evicted, self._absent
         keys = {key for key in rows if key not in absent and key[0] != ENTRY}
         absent.difference_update(rows)
@@ -224,6 +230,7 @@ class RowCache:
         self._old = {}
         self._evicted = {}
         self._absent = set()
+        self._batch = {}
         self._filled_buffer = None
 
     def _note_absent(self, keys: Sequence[bytes]) -> None:

@@ -30,7 +30,7 @@ from rewinddb.model.errors import (
 from rewinddb.model.json_size import MAX_TEXT_BYTES
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.lazy_row import MAX_PATHS, MIN_LAZY_BYTES, lazy_row
-from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
+from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_time import make_time
 from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.commit import RowBatch, TableDropped
@@ -350,7 +350,7 @@ class RowWriter:
                     new = self._apply_hook(hook, old, new)
                 if new is not None:
                     check_row(self._primary_key, key, old, new, pace)
-                    is_small = old_text and len(old_text) < MIN_LAZY_BYTES and len(new) < MIN_STEPWISE_ITEMS
+                    is_small = old_text and len(old_text) < MIN_LAZY_BYTES
                     new_text = stored_text(new, pace, old if is_small else None)
                 else:
                     new_text = None

@@ -178,7 +178,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             elif (new := rule(old := d.loads(old_text))) is not None:
                 if not _preserves_primary_key(source.primary_key, old, new):
                     return None
-                text = stored_text(new, env.fibers.maybe_yield)
+                text = stored_text(new, env.fibers.maybe_yield, old if len(old_text) < MIN_LAZY_BYTES else None)
                 if not is_changed(old, old_text, new, text):
                     return None
         except ReqlError:

@@ -402,10 +402,7 @@ class EqJoin(Stream):
         func = self._func
         rows = split_rows(lefts)
         field: Any = func.key if isinstance(func, FieldFunc) and func.key.__class__ is str else None
-        if rows is None or field is None:
-            keys = self._keys_in(lefts)
-        else:
-            keys = decode_field(rows, field)  # a missing key, like null, has no partner
+        keys = self._keys_in(lefts) if rows is None or field is None else decode_field(rows, field)
         names, matches = self._matches(env, keys)
         pairs = self._split_pairs(env, rows, names, matches)
         if pairs is not None and (merged := merged_texts(stepwise(pairs, env.pace))) is not None:

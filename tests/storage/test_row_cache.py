@@ -295,13 +295,14 @@ def test_rewrites_do_not_reduce_capacity(way, forgets):
     assert read_by(cache, way, keys[:1]) == [b"of the older ones"] and source.requested == 100
 
 
-def test_scan_is_not_cached_and_handles_absent_rows():
+def test_scan_is_cached_only_until_a_write_and_handles_absent_rows():
     source, keys = Source(), [b"r%03d" % number for number in range(LOOKUP_KEYS + 1)]
     source.values.update(dict.fromkeys(keys[1:], b"1"))
     cache = new_cache(source, 1 << 20)
     for times in (1, 2):
-        assert cache.get_many(keys) == [None] + [b"1"] * LOOKUP_KEYS
+        assert cache.get_many(keys) == cache.get_many(keys) == [None] + [b"1"] * LOOKUP_KEYS
         assert source.requested == times * len(keys)
+        cache.written({b"other": b"2"})
     assert cache.get_many(keys[1:]) == cache.get_many(keys[1:]) == [b"1"] * LOOKUP_KEYS
     assert cache.get(keys[0]) is None and source.requested == 2 * len(keys) + LOOKUP_KEYS
 
