@@ -64,7 +64,6 @@ nav:
   - Operate:
       - Deployment: docs/deployment.md
       - Running a server: docs/operations.md
-      - Move to another machine: docs/moving.md
       - Replication and failover: docs/cluster.md
       - Sizing: docs/sizing.md
       - Scaling out: docs/scaling-out.md
@@ -90,7 +89,6 @@ nav:
       - JSON output: docs/json-output.md
       - Settings: docs/settings.md
       - System tables: docs/system-tables.md
-      - Fields of system tables: docs/fields.md
       - Undo rules: docs/undo-rules.md
       - Succession: docs/succession.md
       - Issue types: docs/issues.md

@@ -220,8 +220,8 @@ bootstrap:
   vault: ""
   # A prefix of the cluster ID, needed if the vault holds several clusters and does not show which one is current.
   cluster: ""
-  # The same as a vault's fields of these names (docs/fields.md#vaults). Empty: those of the entry of backup.vaults
-  # with this URL.
+  # The same as a vault's fields of these names (docs/system-tables.md#vaults). Empty: those of the entry of
+  # backup.vaults with this URL.
   key_file: ""
   passphrase_file: ""
   options_file: ""

@@ -104,7 +104,7 @@ def test_first_week(site):
     site.type("db1", "rewinddb backup")
     upgrade(site)
 
-    switch_over, fail_back = section("Switch over and fail back")
+    switch_over, fail_back = section("Switch over and fail back with systemd", "docs/standby.md")
     site.follow(*section("Install"), *section("Add a standby"), switch_over, each=["standby"])
     assert not lost_writes(site, ["standby"])
     site.follow(fail_back)

@@ -24,7 +24,15 @@ def runbook(heading):
     return [block.code.replace("\\\n", "").splitlines() for block in blocks if block.heading == heading]
 
 
-*INSTALL, STATUS = runbook("Three servers on Kubernetes")[0]
+def certificate_commands():
+    """Those for Linux machines, with the directory and the names that the page gives for Kubernetes."""
+    names = "DNS:localhost,DNS:rewinddb-driver,DNS:rewinddb-driver.default.svc"
+    text = "\n".join(line for block in runbook("Create the secrets") for line in block)
+    text = re.sub(r"DNS:\S+", names, text).replace("/etc/rewinddb", "secrets").replace("~/", "")
+    return ["mkdir -m 700 secrets", *re.findall(r"openssl req .*", text)]
+
+
+*INSTALL, STATUS = [*certificate_commands(), *runbook("Three servers on Kubernetes")[0]]
 
 
 @pytest.fixture

@@ -3,13 +3,13 @@
 
 system_tables:
   _debug_scratch: Scratch space for tests, as in RethinkDB
-  activity: "[Write activity](fields.md#activity) over time. Read with `get`"
+  activity: "[Write activity](#activity) over time. Read with `get`"
   alert_targets: "[Alert targets](monitoring.md#alerts)"
   backup_log: The newest 2,000 events of backups, restores and destructive queries
   backup_schedules: "[Schedules](backup.md#schedules)"
-  backup_tasks: "[Maintenance jobs](fields.md#backup_tasks)"
+  backup_tasks: "[Maintenance jobs](#backup_tasks)"
   backups: "[Backup jobs](backup.md#from-a-driver)"
-  branch_diffs: "[What a branch changed](fields.md#branch_diffs). Read with `get`"
+  branch_diffs: "[What a branch changed](#branch_diffs). Read with `get`"
   branches: "The [branches](branches.md#from-a-driver) of all members"
   cluster_config: Cluster options, as in RethinkDB
   connections: "The [client connections](users.md#connections) of all members. Users see their own"
@@ -28,7 +28,7 @@ system_tables:
   processes: "Each server's main process and [readers](sizing.md#readers). `resources` counts the feed subscriptions, snapshots and table reservations that their queries hold"
   query_stats: "[Statistics](query-statistics.md) for each shape of query. Users see their own"
   recovery_targets: "[Resolves a recovery target](time-travel-queries.md#pin-a-point-in-time) to a log index. Read with `get`"
-  replica_states: "[Whether replicas are proved complete](fields.md#replica_states) at a recovery target. Read with `get`"
+  replica_states: "[Whether replicas are proved complete](#replica_states) at a recovery target. Read with `get`"
   restorable: "The [earliest restorable time](point-in-time-recovery.md#without-a-vault), and [replication gaps](live-replication.md#proofs-and-gaps)"
   restores: "[Restore jobs](point-in-time-recovery.md#from-a-driver)"
   storage_checks: "`get(\"now\")` [checks the storage of all members](storage-damage.md#check-the-storage), and returns the result"
@@ -47,7 +47,7 @@ system_tables:
   user_credentials: Password keys, for dumping and restoring users
   users: "[Users](users.md)"
   vault_contents: The inventory of a vault. Read with `get`
-  vaults: "[Vaults](fields.md#vaults)"
+  vaults: "[Vaults](#vaults)"
   views: Open read snapshots. Insert a row to create one, pass its ID in the run option `view`, and delete it afterwards
   writes: "The [query history](query-history.md#from-a-driver). Read with `get`"
 
