@@ -22,8 +22,10 @@ INTENDED_BREAKS: dict[str, dict[str, str]] = {
         'apply(r.table("pets").get(key).delete())': 'print("would delete", key)',  # a dry run builds no write
         '"`delete` in line 6 (2 times)" in': '"would delete 4" in',
     },
-    "docs/standby.md": {  # only a test step has changed
-        "guide.machine(machine).server.wait_until_promoted()": (
+    "docs/standby.md": {
+        "admin@c:28015\n": 'admin@c:28015 || echo "exit code $?"\n',  # a rescue with conflicts is incomplete
+        "  test.orders 1\nrestore successful": "  test.orders 1\n...\nexit code 1",
+        "guide.machine(machine).server.wait_until_promoted()": (  # only a test step has changed
             "from integration.kit.standbys import wait_until_promoted; "
             "wait_until_promoted(guide.machine(machine).server)"
         ),
