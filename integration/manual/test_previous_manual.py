@@ -17,6 +17,22 @@ from tests.manual.steps import merge, steps_file
 pytestmark = pytest.mark.release
 
 INTENDED_BREAKS: dict[str, dict[str, str]] = {
+    "docs/backup.md": {  # the server takes the first base backup itself
+        "Nothing is restorable from this vault yet. Take its first base backup with:\n": "",
+        "    rewinddb backup --vault main\n": "",
+        "    full, because the vault has no earlier backup of this selection\n": "",
+    },
+    "docs/branches.md": {"dropped in 7 days.": "dropped in 7 days, unless it is used."},
+    "docs/point-in-time-recovery.md": {  # a small restore in place writes rows, and drops no table
+        "1 changed, 0 deleted\n$": "1 changed, 0 deleted\n...\n$",
+        "2 rows, 44 B in 0.51 seconds, 4 rows/s\n": "...\n",
+        'restores.insert({"undrop": "test.contacts", "replace": True, "wait": True}).run(conn)\n': "",
+    },
+    "docs/quick-start.md": {
+        "3 rows reverted.\n": "3 rows reverted.\n...\n",  # the report names each table
+        "install base backup 20260301T120642Z-30-996665 (log index 30, 4 rows)\n": "",  # it is not the first one
+    },
+    "docs/undo.md": {"60 rows would be reverted.": "59 rows would be reverted, 1 partly reverted.\n..."},
     "docs/script-rules.md": {
         'rename(3, "Cy")': 'rename(3, "Cy").run()',  # a returned write needs `.run()`
         'apply(r.table("pets").get(key).delete())': 'print("would delete", key)',  # a dry run builds no write
