@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Callable
 from typing import Any
 
-from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.driver_client import DriverSession, r, table_configs
 from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
@@ -90,9 +90,8 @@ def _write_credentials(session: DriverSession, name: str, user: dict[str, Any]) 
 
 def _existing_scopes(session: DriverSession) -> set[TableName]:
     """All databases and tables."""
-    tables = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
-    names = {TableName(database) for database in [SYSTEM_DATABASE, *session.run("list dbs", r.db_list())]}
-    return names | {TableName(table["db"], table["name"]) for table in tables}
+    tables = table_configs(session)
+    return {*tables, *map(TableName, [SYSTEM_DATABASE, *session.run("list dbs", r.db_list())])}
 
 
 def _grant(

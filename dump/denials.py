@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r
+from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r, table_configs
 from rewinddb.dump.schema import TableLoadPlan
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
@@ -24,8 +24,7 @@ def new_readers(session: DriverSession, plans: Sequence[TableLoadPlan], *, force
     if not renamed or not (grants := _present_grants(session)):
         return []
     databases = set(session.run("list dbs", r.db_list()))
-    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
-    existing, found = {TableName(config["db"], config["name"]) for config in configs}, []
+    existing, found = table_configs(session), []
     for plan in (plan for plan in renamed if plan.source.database in databases):
         for user, scopes in grants.items():
             if _setting(scopes, plan.target).get("read") and not _setting(scopes, plan.source).get("read"):

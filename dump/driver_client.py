@@ -32,6 +32,7 @@ from rethinkdb.ql2_pb2 import VersionDummy
 from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
+from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.operating_system.keepalive import enable_keepalive
 
 log = logging.getLogger("rewinddb.dump")
@@ -364,6 +365,12 @@ def substitute_placeholder(term: str) -> dict[str, Any]:
             return text.replace(f'"{PLACEHOLDER}"', term, 1)
 
     return {"json_encoder": Splice}
+
+
+def table_configs(session: DriverSession, *fields: str) -> dict[TableName, dict[str, Any]]:
+    """Lists the server's tables, each with those of these fields of `table_config` that it has, in raw format."""
+    query = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", *fields)
+    return {TableName(row["db"], row["name"]): row for row in session.run("list tables", query, **RAW_FORMATS)}
 
 
 def server_version(session: DriverSession) -> tuple[str, tuple[int, ...]]:

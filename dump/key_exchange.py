@@ -10,12 +10,12 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 
-from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.driver_client import DriverSession, table_configs
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.unique_keys import TargetTable, UniqueKeyCheck, keyed_rows
 from rewinddb.model.errors import ToolFailed
-from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import UNIQUE
 
 ReadRows = Callable[[Collection[TableName]], Iterable[tuple[TableName, list[bytes]]]]
@@ -30,10 +30,9 @@ class KeyExchange:
         self.tables: dict[TableName, TargetTable] = {}
         self._blockers: dict[TableName, list[bytes]] = {}
         if options.force:
-            configs = r.db(SYSTEM_DATABASE).table("table_config").has_fields(UNIQUE).pluck("db", "name", "primary_key")
-            for config in session.run("list tables", configs):
-                name = TableName(config["db"], config["name"])
-                self.tables[name] = TargetTable(session, name, config["primary_key"])
+            for name, config in table_configs(session, "primary_key", UNIQUE).items():
+                if config.get(UNIQUE) is not None:
+                    self.tables[name] = TargetTable(session, name, config["primary_key"])
         self._scratch = sqlite3.connect("")
 
     def close(self) -> None:

@@ -7,21 +7,22 @@ rows. Anything that would stop a restore is checked before the first object is c
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, PermissionDenied, is_rewinddb, r
-from rewinddb.dump.formats.archive_format import TableInfo
+from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, PermissionDenied, is_rewinddb, r, table_configs
+from rewinddb.dump.formats.archive_format import IndexInfo, TableInfo
 from rewinddb.dump.loader import LoadedTable
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.server_versions import ServerVersion, create_index, has_write_hooks
 from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.model.backoff import Backoff
+from rewinddb.model.documents import Row
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.model.selection import SYSTEM_DATABASE, TableName
+from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import (
     DEFAULT_SETTINGS,
     EXPIRY,
@@ -86,15 +87,12 @@ def prepare_tables(
     key. `version` is the server's; `create` holds table options such as shards and replicas.
     """
     # `get_write_hook` would need the `config` permission, even on a table without a hook.
-    fields = ("db", "name", "primary_key", *(("write_hook",) if has_write_hooks(version) else ()))
-    configs = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck(*fields))
-    hooked = {TableName(config["db"], config["name"]) for config in configs if config.get("write_hook")}
-    existing = {TableName(config["db"], config["name"]): config["primary_key"] for config in configs}
+    existing = table_configs(session, "primary_key", *(("write_hook",) if has_write_hooks(version) else ()))
     present = [plan for plan in plans if plan.target in existing]
     if present and not force:
         raise ToolFailed(_tables_exist_message(present))
     for plan in plans:
-        key = existing.get(plan.target)
+        key = existing[plan.target]["primary_key"] if plan.target in existing else None
         expected = plan.info.primary_key or create.get("primary_key")
         if key is not None and expected not in (None, key):
             raise ToolFailed(
@@ -106,7 +104,7 @@ def prepare_tables(
     created.record_databases(result)
     tables = {}
     for plan in plans:
-        tables[plan.source] = table = _prepare_table(session, plan, plan.target in hooked, existing, created, create)
+        tables[plan.source] = table = _prepare_table(session, plan, existing.get(plan.target), created, create)
         created.loaded.append(table)
     return tables
 
@@ -127,18 +125,14 @@ def _tables_exist_message(plans: list[TableLoadPlan]) -> str:
 
 
 def _prepare_table(
-    session: DriverSession,
-    plan: TableLoadPlan,
-    has_hook: bool,
-    existing: dict[TableName, str],
-    created: CreatedObjects,
-    create: dict[str, Any],
+    session: DriverSession, plan: TableLoadPlan, config: Row | None, created: CreatedObjects, create: dict[str, Any]
 ) -> LoadedTable:
+    """`config` is that of the table if it exists."""
+    if config is not None:
+        wait_for_table(session, plan.target, "ready_for_writes")
+        return LoadedTable(plan.target, config["primary_key"], is_new=False, has_hook=bool(config.get("write_hook")))
     database = r.db(plan.target.database)
     table = database.table(plan.target.table)
-    if plan.target in existing:
-        wait_for_table(session, plan.target, "ready_for_writes")
-        return LoadedTable(plan.target, existing[plan.target], is_new=False, has_hook=has_hook)
     options = {**create, "primary_key": plan.info.primary_key or create.get("primary_key", "id")}
     missing = r.expr([plan.target.table]).set_difference(database.table_list())
     make = missing.for_each(lambda name: database.table_create(name, **options))
@@ -148,6 +142,17 @@ def _prepare_table(
     if not settings.items() <= DEFAULT_SETTINGS.items():
         session.run(f"settings of {plan.target}", table.config().update(settings))
     return LoadedTable(plan.target, options["primary_key"], is_new=True)
+
+
+def index_functions(session: DriverSession, name: TableName) -> dict[str, Row]:
+    """Returns the serialized function of each index of a table, by name."""
+    status = session.run(f"indexes of {name}", r.db(name.database).table(name.table).index_status(), **RAW_FORMATS)
+    return {index["index"]: index["function"] for index in status}
+
+
+def has_index(present: Mapping[str, Row], index: IndexInfo) -> bool:
+    """Whether a table with these `index_functions` has the index, with an equivalent function."""
+    return index.name in present and index.function is not None and is_same_index(present[index.name], index.function)
 
 
 def restore_indexes(
@@ -164,19 +169,15 @@ def restore_indexes(
     created: dict[TableName, list[str]] = {}
     for plan in plans:
         table = r.db(plan.target.database).table(plan.target.table)
-        present = {}
-        if plan.info.indexes:
-            status = session.run(f"indexes of {plan.target}", table.index_status(), **RAW_FORMATS)
-            present = {index["index"]: index["function"] for index in status}
+        present = index_functions(session, plan.target) if plan.info.indexes else {}
         for index in plan.info.indexes:
             where = f"{plan.target}:{index.name}"
             if index.function is None:
                 warn(f"The index {where} was not restored: {index.problem()}.")
                 continue
             try:
-                existing_function = present.get(index.name)
-                if existing_function is None or not is_same_index(existing_function, index.function):
-                    if existing_function is not None:
+                if not has_index(present, index):
+                    if index.name in present:
                         _drop_plain_index(session, plan.target, index.name)
                     create_index(session, f"create index: {where}", table, index.name, index.function, version)
                 created.setdefault(plan.target, []).append(index.name)
@@ -217,14 +218,11 @@ def restore_expiry(
     session: DriverSession, plans: Sequence[TableLoadPlan], notify: Callable[[str], None], warn: Callable[[str], None]
 ) -> None:
     """Sets row expiry, paused, once the indexes exist. A table that has its own keeps it."""
-    configs = r.db(SYSTEM_DATABASE).table("table_config").has_fields(EXPIRY).pluck("db", "name", EXPIRY)
-    present = {
-        TableName(config["db"], config["name"]): config[EXPIRY] for config in session.run("list tables", configs)
-    }
+    configs = table_configs(session, EXPIRY)
     for plan in plans:
         expiry = plan.info.settings.get(EXPIRY)
-        if plan.target in present:
-            if not present[plan.target]["paused"]:
+        if (own := configs.get(plan.target, {}).get(EXPIRY)) is not None:
+            if not own["paused"]:
                 notify(f"NOTE: {expiring_notice(str(plan.target))}")
         elif isinstance(expiry, dict):
             paused = {"index": str(expiry.get("index")), "paused": True}

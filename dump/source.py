@@ -29,6 +29,7 @@ from rewinddb.dump.driver_client import (
     r,
     read_rows,
     server_version,
+    table_configs,
 )
 from rewinddb.dump.invalid_text import repair_batch
 from rewinddb.dump.server_versions import has_write_hooks
@@ -182,10 +183,9 @@ def check_tables_not_replaced(source: DumpSource) -> None:
     """Raises ToolFailed if a table was dropped or replaced, which cannot happen within a view."""
     if source.view is not None:
         return
-    configs = source.session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "id"))
-    now = {(config["db"], config["name"]): config["id"] for config in configs}
+    configs = table_configs(source.session, "id")
     for table in source.tables:
-        if now.get(table.name) != table.id:
+        if configs.get(table.name, {}).get("id") != table.id:
             raise ToolFailed(
                 f"The table {table.name} was dropped or replaced while it was read.",
                 "Run the command again for a complete copy.",

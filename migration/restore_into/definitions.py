@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
-from rewinddb.dump.driver_client import RAW_FORMATS, DriverSession, r
+from rewinddb.dump.driver_client import DriverSession
 from rewinddb.dump.formats.archive_format import TableInfo
-from rewinddb.dump.stored_functions import is_same_hook, is_same_index
+from rewinddb.dump.schema import has_index, index_functions
+from rewinddb.dump.stored_functions import is_same_hook
 from rewinddb.model.documents import Row
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import EXPIRY, SCHEMA, constraint_names, valid_settings
@@ -29,13 +30,8 @@ def missing_functions(session: DriverSession, name: TableName, config: Row, info
 
     `config` is that table's row of `table_config`, with raw binary values.
     """
-    status = session.run(f"indexes of {name}", r.db(name.database).table(name.table).index_status(), **RAW_FORMATS)
-    present, hook = {one["index"]: one["function"] for one in status}, config.get("write_hook")
-    indexes = tuple(
-        index
-        for index in info.indexes
-        if not (index.name in present and index.function and is_same_index(present[index.name], index.function))
-    )
+    present, hook = index_functions(session, name), config.get("write_hook")
+    indexes = tuple(index for index in info.indexes if not has_index(present, index))
     has_hook = hook and info.hook and is_same_hook(hook["function"]["data"], info.hook["data"])
     return TableInfo(indexes=indexes, hook=None if has_hook else info.hook)
 

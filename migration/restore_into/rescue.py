@@ -22,7 +22,7 @@ import msgspec
 
 from rewinddb.backup.vaults.planning.proved_states import Verdict, require_proved
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.dump.driver_client import ConnectionParams, DriverSession, is_rewinddb, r
+from rewinddb.dump.driver_client import ConnectionParams, DriverSession, is_rewinddb, r, table_configs
 from rewinddb.dump.schema import wait_for_table
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter, Replacement, rows_by_key
 from rewinddb.migration.restore_into.remote_table import RemoteTable
@@ -140,8 +140,7 @@ class Rescue:
 
     def _match(self, warn: Callable[[str], None]) -> Iterator[TableRescue]:
         """Pairs each table at the later target with its earlier state, and with its table at the destination."""
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("id", "db", "name", "primary_key", "write_hook")
-        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
+        configs = table_configs(self._session, "id", "primary_key", "write_hook")
         names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}
         erasures, dropped = read_erasure_list(self._session), list(self._earlier)
         known, selected = {one.id for one in erasures}, {later.uuid for later, _ in self._tables}

@@ -15,19 +15,27 @@ from typing import Any, Final
 
 from rewinddb.backup.vaults.planning.proved_states import require_proved
 from rewinddb.dump.cleanup import CreatedObjects
-from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, is_rewinddb, r, server_version
+from rewinddb.dump.driver_client import (
+    ConnectionParams,
+    DriverSession,
+    is_rewinddb,
+    r,
+    server_version,
+    table_configs,
+)
 from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import (
     TableLoadPlan,
+    has_index,
+    index_functions,
     prepare_tables,
     restore_expiry,
     restore_indexes,
     restore_write_rules,
     wait_for_table,
 )
-from rewinddb.dump.stored_functions import is_same_index
 from rewinddb.migration.restore_into.accounts import account_notices
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
 from rewinddb.migration.restore_into.definitions import (
@@ -124,8 +132,7 @@ class RemoteRestore:
 
     def check_permissions(self) -> None:
         """Raises ToolFailed if the user lacks any that the restore needs."""
-        listed = r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name", "write_hook")
-        configs = {TableName(one["db"], one["name"]): one for one in self._session.run("list tables", listed)}
+        configs = table_configs(self._session, "write_hook")
         creator = TableCreator(self._session, lambda _: None)
         needs: list[Need] = [("read", SYSTEM_DATABASE, "server_status")]
         for past, name in self._tables:
@@ -138,13 +145,7 @@ class RemoteRestore:
 
         `with_functions` gives tables their indexes and write hooks even if they have rows.
         """
-        listed = (
-            r.db(SYSTEM_DATABASE)
-            .table("table_config")
-            .pluck("id", "db", "name", "primary_key", "indexes", "write_hook", EXPIRY)
-        )
-        rows = self._session.run("list tables", listed, **RAW_FORMATS)
-        configs = {TableName(one["db"], one["name"]): one for one in rows}
+        configs = table_configs(self._session, "id", "primary_key", "indexes", "write_hook", EXPIRY)
         bar.measure_by_rows(sum(past.rows for past, _ in self._tables))
         plans = []
         for past, name in self._tables:
@@ -291,13 +292,8 @@ class RemoteRestore:
         stored = r.db(table.name.database).table(table.name.table)
         if not table.is_new and not self._session.run(f"read {table.name}", stored.is_empty()):
             return []
-        status = self._session.run(f"indexes of {table.name}", stored.index_status(), **RAW_FORMATS)
-        present = {index["index"]: index["function"] for index in status}
-        indexes = tuple(
-            index
-            for index in plan.info.indexes
-            if index.name not in present or (index.function and is_same_index(present[index.name], index.function))
-        )
+        present = index_functions(self._session, table.name)
+        indexes = tuple(index for index in plan.info.indexes if index.name not in present or has_index(present, index))
         hook = None if table.has_hook else plan.info.hook
         return [replace(plan, info=replace(plan.info, indexes=indexes, hook=hook))]
 

@@ -22,7 +22,7 @@ from rewinddb.backup.service.restore.request import (
     refuse_taken_names,
     rename_tables,
 )
-from rewinddb.dump.driver_client import DriverSession, r
+from rewinddb.dump.driver_client import DriverSession, table_configs
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.migration.replication.documents import ENDED_REPLICATION, ONLY_KEY, placement_of
 from rewinddb.migration.restore_into.placement import temporary_name
@@ -43,7 +43,7 @@ from rewinddb.model.documents import replace
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName, parse_name
+from rewinddb.model.selection import Selection, parse_name
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 
 Pipe = WorkerPipe[RestorePlanned, Proceed]
@@ -153,8 +153,7 @@ def _check_stale(catalog: Catalog, plans: Sequence[TablePlan]) -> list[str]:
 
 
 def _check_names_free(session: DriverSession, targets: Sequence[TableToRestore]) -> None:
-    listed = session.run("list tables", r.db(SYSTEM_DATABASE).table("table_config").pluck("db", "name"))
-    taken = {TableName(one["db"], one["name"]) for one in listed}
+    taken = table_configs(session)
     refuse_taken_names([target for target in targets if target.name in taken])
 
 
