@@ -6,8 +6,8 @@ dropped, identified by the IDs that the server returned. Anything that remains i
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -42,8 +42,7 @@ class CreatedObjects:
 
     def drop(self, target: ConnectionParams) -> None:
         """Drops the created objects that still have their IDs, and forgets the dropped tables. Raises ToolFailed."""
-        session = DriverSession(target)
-        try:
+        with closing(DriverSession(target)) as session:
             for name, id in list(self.tables.items()):
                 database = r.db(name.database)
                 exists = r.db_list().contains(name.database) & database.table_list().contains(name.table)
@@ -55,8 +54,6 @@ class CreatedObjects:
                 database = r.db(text)
                 is_ours = r.db_list().contains(text) & (database.info()["id"] == id) & database.table_list().is_empty()
                 session.run(f"drop db: {text}", r.branch(is_ours, r.db_drop(text), None))
-        finally:
-            session.close()
 
     def force_hint(self, what: str) -> str:
         """Returns a hint about --force, or "" if that would duplicate rows."""
@@ -86,8 +83,8 @@ def drop_on_failure(
                 warn(f"The partly loaded tables could not be dropped: {error}")
         if created.tables:
             warn(
-                f"These tables are incomplete: {_format_names(created.tables)}. Drop them before you try again."
-                f"{created.force_hint('replaces their rows')}"
+                f"These tables are incomplete: {', '.join(map(str, sorted(created.tables)))}. "
+                f"Drop them before you try again.{created.force_hint('replaces their rows')}"
             )
         loaded = [table for table in created.loaded if not table.is_new and table.rows_written]
         if loaded:
@@ -99,7 +96,3 @@ def drop_on_failure(
 def _new_configs(result: Any) -> list[dict[str, Any]]:
     changes = result.get("config_changes") or [] if isinstance(result, dict) else []
     return [change["new_val"] for change in changes if change.get("new_val")]
-
-
-def _format_names(names: Sequence[TableName] | dict[TableName, str]) -> str:
-    return ", ".join(map(str, sorted(names)))

@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import IO
@@ -80,6 +80,12 @@ class DumpSummary:
     seconds: float = 0.0
     notices: list[str] = field(default_factory=list)  # about rows that were changed
 
+    @classmethod
+    def of(cls, source: DumpSource, rows: int) -> DumpSummary:
+        indexes = sum(len(table.indexes) for table in source.tables)
+        hooks = sum(table.hook is not None for table in source.tables)
+        return cls(rows, len(source.tables), indexes, hooks, notices=source.notices)
+
     def line(self) -> str:
         """Returns the summary line in RethinkDB's format, which scripts look for."""
         return (
@@ -128,7 +134,10 @@ def _write(
             contents = DumpContents(now_iso(), source.version, source.view is not None, rows, source.log_index)
             output.add(f"{options.top}/{CONTENTS}", encode_member(contents))
             for table in source.tables:
-                output.add(_member_path(options, table, ".info"), _encode_table_info(table))
+                output.add(
+                    _member_path(options, table, ".info"),
+                    encode_info(table.info, table.indexes, table.hook, table.settings),
+                )
             sums = {}
             for index, table in enumerate(source.tables):
                 sums[str(table.name)] = write_rows(
@@ -144,23 +153,12 @@ def _write(
         raise
     finally:
         streams.stop()
-    return DumpSummary(
-        rows=sum(table_sum.rows for table_sum in sums.values()),
-        tables=len(source.tables),
-        indexes=sum(len(table.indexes) for table in source.tables),
-        hooks=sum(table.hook is not None for table in source.tables),
-        is_one_point=source.view is not None,
-        bytes=output.compressed_length,
-        notices=source.notices,
-    )
+    summary = DumpSummary.of(source, sum(table_sum.rows for table_sum in sums.values()))
+    return replace(summary, is_one_point=source.view is not None, bytes=output.compressed_length)
 
 
 def _member_path(options: DumpOptions, table: SourceTable, suffix: str) -> str:
     return f"{options.top}/{table.name.database}/{table.name.table}{suffix}"
-
-
-def _encode_table_info(table: SourceTable) -> bytes:
-    return encode_info(table.info, table.indexes, table.hook, table.settings)
 
 
 def write_rows(output: TarWriter, path: str, batches: Iterable[list[bytes]], bar: ProgressBar) -> TableChecksum:

@@ -13,7 +13,7 @@ import time
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import chain
 from pathlib import Path
@@ -89,15 +89,10 @@ def export(options: ExportOptions, notify: Callable[[str], None], warn: Callable
                 check_tables_not_replaced(source)
         finally:
             streams.stop()
-    return DumpSummary(
-        rows=rows,
-        tables=len(source.tables),
-        indexes=sum(len(table.indexes) for table in source.tables),
-        hooks=sum(table.hook is not None for table in source.tables),
-        is_one_point=is_one_point,
-        seconds=time.monotonic() - started_s,
-        notices=[*source.notices, READER_NOTICE] if is_reader else source.notices,
-    )
+    summary = DumpSummary.of(source, rows)
+    if is_reader:
+        summary.notices.append(READER_NOTICE)
+    return replace(summary, is_one_point=is_one_point, seconds=time.monotonic() - started_s)
 
 
 def _open_as_reader(options: ExportOptions, denied: PermissionDenied) -> DumpSource:

@@ -9,6 +9,7 @@ import shlex
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from functools import cache
 from itertools import chain
@@ -31,17 +32,8 @@ from rewinddb.dump.formats.wrapped_rows import reject_possible_container, rows_a
 from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
-from rewinddb.dump.restore_archive import RestoreSummary
-from rewinddb.dump.schema import (
-    TableLoadPlan,
-    check_counts,
-    prepare_tables,
-    report_replaced_rows,
-    report_skipped_constraints,
-    restore_expiry,
-    restore_indexes,
-    restore_write_rules,
-)
+from rewinddb.dump.restore_archive import LoadContext, RestoreSummary
+from rewinddb.dump.schema import TableLoadPlan, prepare_tables, report_replaced_rows
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import Selection, TableName
@@ -79,8 +71,7 @@ class ImportOptions(LoadOptions):
 def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
     """Runs the import. `warn` receives what was skipped, `notify` notices. Raises RewindError."""
     started_s = time.monotonic()
-    session = DriverSession(options.target)
-    try:
+    with closing(DriverSession(options.target)) as session:
         _, version = server_version(session)
         files = _find_files(options, warn)
         if options.directory is not None:
@@ -99,17 +90,8 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             tables = prepare_tables(session, plans, version, created, force=options.force, create=options.create)
             types = {file.table: _check_file(options, session, file, tables[file.table], note) for file in files}
             _load(options, files, tables, types, bar, note)
-            check_counts(session, list(tables.values()))
-            created.all_rows_loaded = True
-            summary = RestoreSummary(rows=sum(table.rows_written for table in tables.values()), tables=len(tables))
-            if options.with_indexes:
-                summary.indexes = restore_indexes(session, plans, version, warn, bar)
-                restore_expiry(session, plans, notify, warn)
-            else:
-                report_skipped_constraints(plans, notify)
-            summary.hooks = len(restore_write_rules(session, plans, version, warn))
-    finally:
-        session.close()
+            context = LoadContext(session, version, bar, created, notify, warn)
+            summary = context.finish(options, plans, reports_merges=False)
     report_replaced_rows(tables.values(), notify)
     summary.seconds = time.monotonic() - started_s
     return summary
@@ -206,16 +188,6 @@ def _likely_key(documents: list[dict[str, Any]], key: str) -> str | None:
     return next((field for field in sorted(fields) if _normalize_field(field) == _normalize_field(key)), None)
 
 
-def _likely_mistakes(documents: list[dict[str, Any]], key: str) -> Iterator[str]:
-    """Yields notices about likely mistakes in the first rows of a file."""
-    likely = _likely_key(documents, key)
-    if likely is not None:
-        yield (
-            f"{likely!r}, not {key!r}, so each row gets a new key. If {likely!r} is the key, import into a new table "
-            f"with --pkey {shlex.quote(likely)}."
-        )
-
-
 def _normalize_field(field: str) -> str:
     return field.strip().lstrip("_").lower()
 
@@ -249,9 +221,12 @@ def _load(
         for file in files:
             fields, table = _projection(options), tables[file.table]
             for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note, types[file.table]):
-                if not table.rows_read:
-                    for text in _likely_mistakes(list(map(decode_row, batch)), table.primary_key):
-                        note(f"{file.path.name} has {text}")
+                key = table.primary_key
+                if not table.rows_read and (likely := _likely_key(list(map(decode_row, batch)), key)) is not None:
+                    note(
+                        f"{file.path.name} has {likely!r}, not {key!r}, so each row gets a new key. If {likely!r} is "
+                        f"the key, import into a new table with --pkey {shlex.quote(likely)}."
+                    )
                 loader.put(table, batch)
             if fields is not None and fields.missing and table.rows_read:
                 note(f"no row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.")

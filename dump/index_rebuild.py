@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
 
@@ -52,8 +53,7 @@ class _Rebuild:
 
 def rebuild(options: RebuildOptions, notify: Callable[[str], None]) -> int:
     """Rebuilds the indexes and returns their number. Raises RewindError."""
-    session = DriverSession(options.target)
-    try:
+    with closing(DriverSession(options.target)) as session:
         waiting = deque(_find_indexes(session, options))
         total = len(waiting)
         names = ", ".join(map(str, waiting))
@@ -70,8 +70,6 @@ def rebuild(options: RebuildOptions, notify: Callable[[str], None]) -> int:
                 if building:
                     time.sleep(_POLL_INTERVAL_S)
         return total
-    finally:
-        session.close()
 
 
 def _find_indexes(session: DriverSession, options: RebuildOptions) -> list[_Rebuild]:

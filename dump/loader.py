@@ -11,9 +11,10 @@ from __future__ import annotations
 import queue
 import secrets
 import threading
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, TypeVar
 
 import orjson
 from rethinkdb.errors import ReqlCompileError, ReqlError, ReqlOpIndeterminateError
@@ -31,6 +32,8 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.write_order import BatchOrder, WriteOrder
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.selection import Selection, TableName
+
+T = TypeVar("T")
 
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
 INTERRUPT_WAIT_S = 5
@@ -86,6 +89,21 @@ class LoadedTable:
     lock: threading.Lock = field(default_factory=threading.Lock)
 
 
+def bounded_batches(rows: Iterable[T], max_rows: int, max_bytes: int, size_of: Callable[[T], int]) -> Iterator[list[T]]:
+    """Splits rows into batches for one query each. Only a batch of one row can exceed `max_bytes`."""
+    batch: list[T] = []
+    size = 0
+    for row in rows:
+        row_size = size_of(row)
+        if batch and (len(batch) >= max_rows or size + row_size > max_bytes):
+            yield batch
+            batch, size = [], 0
+        batch.append(row)
+        size += row_size
+    if batch:
+        yield batch
+
+
 class RowLoader:
     """A pool of writer threads. Call `put` for each batch, then `finish`, or `stop` after an error."""
 
@@ -105,16 +123,9 @@ class RowLoader:
     def put(self, table: LoadedTable, rows: list[bytes]) -> None:
         """Queues rows in batches of bounded size. Re-raises a writer's error."""
         table.rows_read += len(rows)
-        batch: list[bytes] = []
-        size = 0
-        for row in rows:
-            if batch and (len(batch) >= self._options.batch_rows or size + len(row) > BATCH_BYTES):
-                self._submit(table, batch)
-                batch, size = [], 0
-            batch.append(row)
-            size += len(row)
-        if batch:
-            self._submit(table, batch)
+        for batch in bounded_batches(rows, self._options.batch_rows, BATCH_BYTES, len):
+            order = self._order.add(table.name, table.primary_key, batch) if self._options.force else BatchOrder()
+            self._enqueue((table, batch, order))
 
     def finish(self) -> None:
         """Waits until every row is written. Re-raises a writer's error."""
@@ -138,10 +149,6 @@ class RowLoader:
     def _raise_error(self) -> None:
         if self._error is not None:
             raise self._error
-
-    def _submit(self, table: LoadedTable, rows: list[bytes]) -> None:
-        order = self._order.add(table.name, table.primary_key, rows) if self._options.force else BatchOrder()
-        self._enqueue((table, rows, order))
 
     def _enqueue(self, item: tuple[LoadedTable, list[bytes], BatchOrder] | None) -> None:
         while True:

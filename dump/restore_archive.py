@@ -59,6 +59,7 @@ from rewinddb.dump.schema import (
     restore_indexes,
     restore_write_rules,
 )
+from rewinddb.dump.server_versions import ServerVersion
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.formatting import plural
 from rewinddb.model.selection import Renames, TableName
@@ -95,11 +96,38 @@ class RestoreSummary:
         return f"{plural(self.rows, 'row')} imported to {plural(self.tables, 'table')} in {self.seconds:.2f} secs"
 
 
+@dataclass(frozen=True)
+class LoadContext:
+    """What the steps of a restore or import share. `notify` receives notices, `warn` what failed apart from rows."""
+
+    session: DriverSession
+    version: ServerVersion
+    bar: ProgressBar
+    created: CreatedObjects
+    notify: Callable[[str], None]
+    warn: Callable[[str], None]
+
+    def finish(self, options: LoadOptions, plans: Sequence[TableLoadPlan], *, reports_merges: bool) -> RestoreSummary:
+        """Checks the row counts of the loaded tables, then restores indexes, constraints and write hooks."""
+        session, tables = self.session, self.created.loaded
+        check_counts(session, tables)
+        self.created.all_rows_loaded = True
+        if reports_merges:
+            report_merged_rows(session, tables, self.notify)
+        summary = RestoreSummary(rows=sum(table.rows_written for table in tables), tables=len(plans))
+        if options.with_indexes:
+            summary.indexes = restore_indexes(session, plans, self.version, self.warn, self.bar)
+            restore_expiry(session, plans, self.notify, self.warn)
+        else:
+            report_skipped_constraints(plans, self.notify)
+        summary.hooks = len(restore_write_rules(session, plans, self.version, self.warn))
+        return summary
+
+
 def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callable[[str], None]) -> RestoreSummary:
     """Runs the restore. `notify` receives notices, `warn` what failed apart from rows. Raises RewindError."""
     started_s = time.monotonic()
-    session = DriverSession(options.target)
-    try:
+    with closing(DriverSession(options.target)) as session:
         _, version = server_version(session)
         size = options.file.stat().st_size if options.file is not None else None
         with ProgressBar("restore", size, options.show_progress) as bar:
@@ -109,11 +137,10 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
                 _standard_input(options, is_reread=bool(exchange.tables or options.renames.pending)) as piped,
                 drop_on_failure(options.target, created, options.keep_partial, warn),
             ):
-                run = _ArchiveRestore(options, session, version, bar, created, exchange, piped, notify, warn)
+                context = LoadContext(session, version, bar, created, notify, warn)
+                run = _ArchiveRestore(options, context, exchange, piped)
                 run.read()
                 summary = run.finish()
-    finally:
-        session.close()
     if not summary.is_verified:
         notify(
             "NOTE: the archive has no checksums; only the row counts were verified. "
@@ -125,31 +152,14 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
 
 
 def finish_restore(
-    options: RestoreOptions,
-    session: DriverSession,
-    version: tuple[int, ...],
-    plans: Sequence[TableLoadPlan],
-    created: CreatedObjects,
-    manifest: DumpManifest | None,
-    bar: ProgressBar,
-    notify: Callable[[str], None],
-    warn: Callable[[str], None],
+    options: RestoreOptions, context: LoadContext, plans: Sequence[TableLoadPlan], manifest: DumpManifest | None
 ) -> RestoreSummary:
-    """Checks the row counts of the loaded tables, then restores indexes, write hooks and the manifest's users."""
+    """Finishes the load, and restores the manifest's denials and users."""
     if manifest is not None:  # it is the last member of an archive
-        restore_denials(session, plans, created, manifest.permissions or [], notify)
-    check_counts(session, created.loaded)
-    created.all_rows_loaded = True
-    report_merged_rows(session, created.loaded, notify)
-    summary = RestoreSummary(rows=sum(table.rows_written for table in created.loaded), tables=len(plans))
-    if options.with_indexes:
-        summary.indexes = restore_indexes(session, plans, version, warn, bar)
-        restore_expiry(session, plans, notify, warn)
-    else:
-        report_skipped_constraints(plans, notify)
-    summary.hooks = len(restore_write_rules(session, plans, version, warn))
+        restore_denials(context.session, plans, context.created, manifest.permissions or [], context.notify)
+    summary = context.finish(options, plans, reports_merges=True)
     if manifest is not None and options.with_users and options.selection.is_everything:
-        summary.users = restore_accounts(session, manifest, options.renames, notify, warn)
+        summary.users = restore_accounts(context.session, manifest, options.renames, context.notify, context.warn)
     return summary
 
 
@@ -174,26 +184,12 @@ class _ArchiveRestore:
     """The state of one restore. `piped` is a copy of standard input."""
 
     def __init__(
-        self,
-        options: RestoreOptions,
-        session: DriverSession,
-        version: tuple[int, ...],
-        bar: ProgressBar,
-        created: CreatedObjects,
-        exchange: KeyExchange,
-        piped: IO[bytes] | None,
-        notify: Callable[[str], None],
-        warn: Callable[[str], None],
+        self, options: RestoreOptions, context: LoadContext, exchange: KeyExchange, piped: IO[bytes] | None
     ) -> None:
         self._options = options
-        self._session = session
-        self._version = version
-        self._bar = bar
-        self._created = created
+        self._context = context
         self._exchange = exchange
         self._piped = piped
-        self._notify = notify
-        self._warn = warn
         self._infos: dict[TableName, TableInfo] = {}
         self._contents: DumpContents | None = None
         self._manifest: DumpManifest | None = None
@@ -201,7 +197,7 @@ class _ArchiveRestore:
         self._tables: dict[TableName, LoadedTable] = {}
         self._checksums: dict[TableName, TableChecksum] = {}
         self._spooled_tables: dict[TableName, tuple[ArchivePath, IO[bytes]]] = {}
-        self._loader = RowLoader(options, bar, "restore")
+        self._loader = RowLoader(options, context.bar, "restore")
 
     def read(self) -> None:
         """Reads all members of the archive, passing rows to the writers as they arrive."""
@@ -209,7 +205,7 @@ class _ArchiveRestore:
             if self._options.renames.pending is not None:
                 self._options = replace(self._options, renames=self._options.renames.resolve(self._table_names()))
                 for old, new in self._options.renames.as_texts().items():
-                    self._notify(f"Restoring {old} as {new}.")
+                    self._context.notify(f"Restoring {old} as {new}.")
             if self._exchange.tables:
                 self._exchange.plan(self._read_rows_for)
             if self._options.file is not None and not self._begins_with_contents():
@@ -234,17 +230,7 @@ class _ArchiveRestore:
     def finish(self) -> RestoreSummary:
         """Verifies the rows, then restores indexes, write hooks and users."""
         self._verify_checksums()
-        summary = finish_restore(
-            self._options,
-            self._session,
-            self._version,
-            list(self._plans.values()),
-            self._created,
-            self._manifest,
-            self._bar,
-            self._notify,
-            self._warn,
-        )
+        summary = finish_restore(self._options, self._context, list(self._plans.values()), self._manifest)
         summary.is_verified = self._manifest is not None
         return summary
 
@@ -268,7 +254,7 @@ class _ArchiveRestore:
         """Yields the known members of the selected tables. Raises UnfitArchive for a second top-level directory."""
         seen: set[tuple[str, TableName | None]] = set()
         top = other = None
-        with self._stream(self._bar if bar else None) as stream:
+        with self._stream(self._context.bar if bar else None) as stream:
             for member in TarReader(stream):
                 path = parse_member_path(member.name)
                 if path is None:
@@ -342,13 +328,12 @@ class _ArchiveRestore:
         self._contents = contents
         holds = self._options.selection.holds
         selected = [count for name, count in contents.rows.items() if "." in name and holds(*name.split(".", 1))]
-        self._bar.measure_by_rows(sum(selected))
+        self._context.bar.measure_by_rows(sum(selected))
 
     def _read_info(self, path: ArchivePath, member: TarMember) -> None:
         assert path.table is not None
-        if path.table in self._infos:
-            return  # already read in the first pass
-        self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
+        if path.table not in self._infos:  # else the first pass has read it
+            self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
 
     def _read_data(self, path: ArchivePath, member: TarMember) -> None:
         assert path.table is not None
@@ -383,7 +368,7 @@ class _ArchiveRestore:
             size += len(chunk)
             return chunk
 
-        self._exchange.free_keys(table, lambda text: self._notify(f"NOTE: {text}"))
+        self._exchange.free_keys(table, lambda text: self._context.notify(f"NOTE: {text}"))
         for batch in self._batches(path, counted):
             self._loader.put(table, batch)
         self._checksums[name] = TableChecksum(table.rows_read, size, digest.hexdigest())
@@ -406,11 +391,12 @@ class _ArchiveRestore:
             if self._options.with_indexes:
                 plan.info.check(plan.source)
         self._plans.update((plan.source, plan) for plan in new)
-        readers = new_readers(self._session, new, force=self._options.force)
+        context, force = self._context, self._options.force
+        readers = new_readers(context.session, new, force=force)
         self._tables |= prepare_tables(
-            self._session, new, self._version, self._created, force=self._options.force, create=self._options.create
+            context.session, new, context.version, context.created, force=force, create=self._options.create
         )
-        deny_reading(self._session, readers, self._notify)
+        deny_reading(context.session, readers, context.notify)
 
     def _check_selection(self) -> None:
         """Raises ToolFailed or BadSetting if a selected or renamed table is not in the archive."""

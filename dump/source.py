@@ -114,12 +114,9 @@ def open_source(
         notify("NOTE: this server has no snapshots, so the tables are not from one point in time.")
     else:
         options["view"] = view
-    source = DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)
-    try:
+    with closing(DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)) as source:
         _read_table_metadata(source, selection, version)
         yield source
-    finally:
-        source.close()
 
 
 def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str | None, int]:
@@ -229,12 +226,9 @@ class TablePrefetcher:
             thread.join(timeout=5)
 
     def _work(self) -> None:
-        session = DriverSession(self._source.target, self._source.options)
-        try:
+        with closing(DriverSession(self._source.target, self._source.options)) as session:
             while (index := self._next()) is not None:
                 self._read(session, index)
-        finally:
-            session.close()
 
     def _next(self) -> int | None:
         with self._lock:

@@ -44,17 +44,14 @@ class _LastToken(Enum):
     COMMA = 2
 
 
-def json_rows(
-    read: Callable[[int], bytes], name: str, row_bytes_max: int = MAX_ROW_BYTES, *, may_be_empty: bool = False
-) -> Iterator[list[bytes]]:
+def json_rows(read: Callable[[int], bytes], name: str, row_bytes_max: int = MAX_ROW_BYTES) -> Iterator[list[bytes]]:
     """Yields a file's rows in batches.
 
     Args:
         read: returns up to that many bytes, and b"" at the end.
         name: the file's name, for errors.
-        may_be_empty: accept an empty file as one without rows.
     """
-    return JsonRowSplitter(name, row_bytes_max, may_be_empty=may_be_empty).batches(read)
+    return JsonRowSplitter(name, row_bytes_max).batches(read)
 
 
 class JsonRowSplitter:

@@ -16,9 +16,9 @@ from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.driver_client import DriverSession, r, server_version
 from rewinddb.dump.formats.archive_format import DumpManifest, IndexInfo, TableInfo
 from rewinddb.dump.key_exchange import KeyExchange
-from rewinddb.dump.loader import BATCH_BYTES, BATCH_ROWS, RowLoader
+from rewinddb.dump.loader import BATCH_BYTES, BATCH_ROWS, RowLoader, bounded_batches
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.restore_archive import RestoreOptions, RestoreSummary, finish_restore
+from rewinddb.dump.restore_archive import LoadContext, RestoreOptions, RestoreSummary, finish_restore
 from rewinddb.dump.schema import TableLoadPlan, prepare_tables
 from rewinddb.migration.directories.findings import Finding
 from rewinddb.migration.directories.inspection import InspectedTable, inspect_table
@@ -105,8 +105,8 @@ def restore_directories(
             except BaseException:
                 loader.stop()
                 raise
-            accounts = _accounts(inspection.source)
-            summary = finish_restore(options, session, version, plans, created, accounts, bar, notify, warn)
+            context = LoadContext(session, version, bar, created, notify, warn)
+            summary = finish_restore(options, context, plans, _accounts(inspection.source))
     summary.seconds = time.monotonic() - started_s
     return summary
 
@@ -144,16 +144,7 @@ def _plan(inspected: InspectedTable, options: RestoreOptions) -> TableLoadPlan:
 
 
 def _batches(table: InspectedTable) -> Iterator[list[bytes]]:
-    batch: list[bytes] = []
-    size = 0
-    for _, row in table.read_rows():
-        if batch and (len(batch) == BATCH_ROWS or size + len(row) > BATCH_BYTES):
-            yield batch
-            batch, size = [], 0
-        batch.append(row)
-        size += len(row)
-    if batch:
-        yield batch
+    return bounded_batches((row for _, row in table.read_rows()), BATCH_ROWS, BATCH_BYTES, len)
 
 
 def _accounts(source: Source) -> DumpManifest:

@@ -15,6 +15,7 @@ Invariant: a row is written only if the destination has the earlier version, whi
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -124,11 +125,8 @@ class Rescue:
                 for line in format_gap_lines(gaps_field([verdict.gap for verdict in one.verdicts if verdict.gap])):
                     warn(line)
         if not is_dry and (new := [one for one in rescues if one.counts.is_new]):
-            creator = RemoteRestore(self._target, [], None)
-            try:
+            with closing(RemoteRestore(self._target, [], None)) as creator:
                 created = creator.create_tables([one.counts for one in new], warn)
-            finally:
-                creator.close()
             for one in new:
                 one.exists, one.has_hook = True, created[one.counts.past.name].has_hook
         for one in rescues:

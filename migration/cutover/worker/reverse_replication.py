@@ -8,13 +8,14 @@ starts another, which retries the same entry.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlError
 
 from rewinddb.dump.driver_client import RAW_FORMATS, ConnectionParams, DriverSession, r, run_with_rows, server_version
+from rewinddb.dump.loader import bounded_batches
 from rewinddb.dump.server_versions import has_write_hooks
 from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.identity import VerifiedTarget
@@ -156,10 +157,10 @@ class ReverseReplication:
 
     def _write_rows(self, rows: dict[int, LatestRows]) -> None:
         batches = [
-            (table, batch)
+            (table, dict(batch))
             for table_id, versions in rows.items()
             if not self._replay.local.is_dropped(table_id) and (table := self._replay.table(table_id)) is not None
-            for batch in _batches(versions)
+            for batch in bounded_batches(versions.items(), MAX_BATCH_ROWS, MAX_BATCH_BYTES, lambda v: len(v[1] or b""))
         ]
         shares = [batches[first::CLIENTS] for first in range(min(CLIENTS, len(batches)))]
         list(self._pool.map(self._write_share, self._writers, shares))
@@ -185,17 +186,3 @@ class ReverseReplication:
 
     def _insert_into(self, table: SourceTable) -> Callable[[str], Any]:
         return lambda placeholder: table.term.insert(placeholder, conflict="replace", **self._options)
-
-
-def _batches(versions: LatestRows) -> Iterator[LatestRows]:
-    """Splits rows into batches for one query each."""
-    batch: LatestRows = {}
-    size = 0
-    for key, row in versions.items():
-        if batch and (len(batch) >= MAX_BATCH_ROWS or size + len(row or b"") > MAX_BATCH_BYTES):
-            yield batch
-            batch, size = {}, 0
-        batch[key] = row
-        size += len(row or b"")
-    if batch:
-        yield batch

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Mapping
+from contextlib import closing
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlError
@@ -35,13 +36,10 @@ SAMPLE_INTERVAL_S: Final = 0.03
 
 def survey(target: ConnectionParams, own_ports: Callable[[], Collection[int]], duration_s: float) -> SurveyResult:
     """`own_ports` returns the local ports of this server's own connections to the source."""
-    session = DriverSession(target, dict(RAW_FORMATS))
-    try:
+    with closing(DriverSession(target, dict(RAW_FORMATS))) as session:
         text, version = server_version(session)
         clients = _clients(session, own_ports, duration_s)
         return SurveyResult(text, has_write_hooks(version), clients, _connections(session, len(own_ports())))
-    finally:
-        session.close()
 
 
 def _clients(session: DriverSession, own_ports: Callable[[], Collection[int]], duration_s: float) -> list[DirectClient]:
