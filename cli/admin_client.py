@@ -9,15 +9,16 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from datetime import datetime
 from typing import Any, Final
 from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
-from rewinddb.cli.output import omissions_of
+from rewinddb.cli.options import pop_connection_params
+from rewinddb.cli.output import Output, omissions_of
 from rewinddb.cli.table_hints import KnownNames, explain_unknown_table
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -208,6 +209,14 @@ class AdminClient:
                 if row["state"] in (SUCCESSFUL, FAILED):
                     return row
                 time.sleep(POLL_INTERVAL_S)
+
+
+@contextmanager
+def connect_command(flags: dict[str, Any]) -> Iterator[tuple[Output, AdminClient]]:
+    """Yields the output and the client that a command's `client_options` select, within `Output.errors`."""
+    output = Output(flags)
+    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        yield output, client
 
 
 def _ends_contact(error: RewindError) -> bool:

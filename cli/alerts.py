@@ -9,10 +9,10 @@ from typing import Any, Final
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient, Row, without_none
+from rewinddb.cli.admin_client import Row, connect_command, without_none
 from rewinddb.cli.click_classes import SectionedGroup
-from rewinddb.cli.options import client_options, file_option, pop_connection_params, same_server
-from rewinddb.cli.output import EXIT_CODES, Output
+from rewinddb.cli.options import client_options, file_option, same_server
+from rewinddb.cli.output import EXIT_CODES
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
@@ -54,8 +54,7 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
 
     URL is a webhook, or a mail server such as smtp://user@mail.example.com.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         if url and url_file:
             raise BadSetting("Give the URL or --url-file, not both.")
         row = {
@@ -91,8 +90,7 @@ def _read_secret(file: str) -> str:
 @client_options
 def list_targets(**flags: Any) -> None:
     """List the targets and their delivery status."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         rows = client.rows(TARGETS_TABLE)
         output.done(list(map(_format_target, rows)) or ["There are no alert targets."], {"targets": rows})
 
@@ -110,8 +108,7 @@ def _format_target(row: Row) -> str:
 @client_options
 def test(name: str, **flags: Any) -> None:
     """Send a test message to a target and report whether it was accepted."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         client.row_by_name(TARGETS_TABLE, name)
         client.update(TARGETS_TABLE, name, {"test": True})
         output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS_TABLE, name))

@@ -120,8 +120,7 @@ def _serve_from_vault(
     def serve(planned: RestorePlan | PartialRestorePlan) -> int:
         if dry_run:
             output.done(planned.describe(), planned.as_plain())
-        for line in planned.describe():
-            output.notice(line)
+        output.notice(*planned.describe())
         options = PointInTimeOptions(driver_port, "0.0.0.0" if bind == "all" else bind, temp_dir)
         return serve_point_in_time(
             planned, options, RestoreProgressBar(bar), now_ms, partial(report_ready, planned.base)
@@ -132,11 +131,9 @@ def _serve_from_vault(
         state = cluster.rebuilt
         output.notice(f"{plural(state.rows, 'row')} as of log index {state.log_index} ({format_time(state.time_ms)})")
         gaps = gaps_at_restore(state, base.source)
-        for line in (
-            *(() if cluster.missing_data is None else cluster.missing_data.in_words()),
-            *format_gap_lines(gaps_field(gaps)),
-        ):
-            output.warn(line)
+        if cluster.missing_data is not None:
+            output.warn(*cluster.missing_data.in_words())
+        output.warn(*format_gap_lines(gaps_field(gaps)))
 
     with output.progress_bar("loading rows") as bar:
         return retry_with_older_image(partial(plan_full_restore, vault, target, image, None), serve, output.warn)[1]

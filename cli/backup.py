@@ -17,7 +17,7 @@ from msgspec import to_builtins
 
 from rewinddb.backup.vaults.archiving.writers import OfflineTool
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines, gaps_field
-from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, without_none
+from rewinddb.cli.admin_client import AdminClient, JobFailed, Row, connect_command, without_none
 from rewinddb.cli.click_classes import EXISTING_TABLE, SectionedCommand, SectionedGroup
 from rewinddb.cli.local_times import (
     TARGET,
@@ -70,8 +70,7 @@ def backup(
 
     The backup is incremental if the vault has an earlier one to build on.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         if any("/" in vault for vault in vaults):
             raise BadSetting("--vault takes names of the server's vaults here; `rewinddb vault add` adds one.")
         request = {**split_names(selected), "vaults": list(vaults), "hold": hold}
@@ -84,8 +83,7 @@ def backup(
             f"{row['seconds']:.2f} seconds, {format_rate(row['rows'], row['seconds'])}",
             "backup successful",
         ]
-        for warning in row["warnings"]:
-            output.warn(warning)
+        output.warn(*row["warnings"])
         output.done(lines, row)
 
 

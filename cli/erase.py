@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.admin_client import Row, connect_command
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params, table_argument, where_option
-from rewinddb.cli.output import EXIT_CODES, Output, format_left_rows, format_table, print_message
+from rewinddb.cli.options import client_options, table_argument, where_option
+from rewinddb.cli.output import EXIT_CODES, format_left_rows, format_table, print_message
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
@@ -46,8 +46,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
         )
     purge |= flags["dropped"]
     request: Row = {"table": table, "copies": not flags["keep_copies"]}
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
 
         def run(is_dry: bool, **fields: Any) -> Row:
             row = {**request, "dry_run": is_dry, **fields}
@@ -63,8 +62,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
         if purge and not dry_run and not flags["yes"]:
             _confirm(run(is_dry=True), keys)
         row = run(dry_run)
-        for warning in row["warnings"]:
-            output.warn(warning)
+        output.warn(*row["warnings"])
         output.done(list(format_erasure(row, keys)), row)
 
 

@@ -145,8 +145,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             )
             with output.progress_bar("comparing") as bar:
                 result = to_datum(diff_targets(request, ReportingPipe(RestoreProgressBar(bar))))
-        for warning in describe_uncovered(result.get("uncovered", ())):
-            output.warn(warning)
+        output.warn(*describe_uncovered(result.get("uncovered", ())))
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK
         output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 

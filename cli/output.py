@@ -58,8 +58,8 @@ class Output:
     def progress_bar(self, title: str, total_parts: int | None = None) -> ProgressBar:
         return ProgressBar(title, total_parts, not self.quiet)
 
-    def notice(self, line: str) -> None:
-        if not self.quiet and not self.as_json:
+    def notice(self, *lines: str) -> None:
+        for line in () if self.quiet or self.as_json else lines:
             print_message(escape_line(line))
 
     def data_notices(self, notices: Iterable[str]) -> None:
@@ -67,9 +67,10 @@ class Output:
         for notice in () if self.as_json else notices:
             print_message(f"NOTE: {escape_line(notice)}")
 
-    def warn(self, line: str) -> None:
-        self.warnings.append(line)
-        print_message(f"Warning: {escape_indented(complete_commands(line))}")
+    def warn(self, *lines: str) -> None:
+        for line in lines:
+            self.warnings.append(line)
+            print_message(f"Warning: {escape_indented(complete_commands(line))}")
 
     def result(self, line: str, *, has_rows: bool = False) -> None:
         """Prints one line of the result, unless --quiet or --json is given. The values of rows keep their zones."""

@@ -7,10 +7,10 @@ from typing import Any, Final
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient, Row, system_table
+from rewinddb.cli.admin_client import Row, connect_command, system_table
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output, format_table, terminal_width
+from rewinddb.cli.options import client_options
+from rewinddb.cli.output import EXIT_CODES, format_table, terminal_width
 from rewinddb.cli.wrapping import fits_width, wrap_hanging, wrap_indented
 from rewinddb.model.formatting import plural
 
@@ -48,8 +48,7 @@ def queries(sort: str, limit: int, reset: bool, **flags: Any) -> None:
 
     The figures cover all servers, since each one started or was last reset. Users other than admin see their own.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         if reset:
             count = client.write("reset the statistics", system_table(TABLE).delete())["deleted"]
             output.done([f"Reset the statistics of {plural(count, 'shape')} of query."], {"reset": count})

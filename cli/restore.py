@@ -214,10 +214,8 @@ def _restore_into_server(
         if typed_keys:
             request = {**request, "keys": resolve_keys(typed_keys, "the table at the recovery target", existed)}
         row = client.run_job("restores", request, "restore", quiet=output.quiet)
-    for notice in notices:
-        output.notice(notice)
-    for warning in row.get("warnings", ()):
-        output.warn(warning)
+    output.notice(*notices)
+    output.warn(*row.get("warnings", ()))
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
@@ -320,8 +318,7 @@ def _restore_into_directory(
         if dry_run:
             check_space(data_dir, without_kept_rows(planned).stored_bytes)
             output.done([*planned.describe(), f"into the new directory {data_dir}"], planned.as_plain())
-        for line in planned.describe():
-            output.notice(line)
+        output.notice(*planned.describe())
         with output.progress_bar("loading rows") as bar:
             return restore_to_directory(planned, data_dir, RestoreProgressBar(bar), now_ms)
 
@@ -349,8 +346,7 @@ def _report_new_cluster(
     missing = cluster.missing_data
     warnings = [] if missing is None else list(missing.in_words())
     outcome = outcome_fields([LOST_TABLES] if missing and (missing.tables or missing.others) else [])
-    for line in (*warnings, *built.warnings, *paused_notices(state.catalog)):
-        output.warn(line)
+    output.warn(*warnings, *built.warnings, *paused_notices(state.catalog))
     next_vault = cluster_location(opened.vault.url, cluster.cluster_id)
     steps = steps_to_continue_backups(state.catalog, opened.access, label, cluster.cluster_id)
     indexes = f"{plural(built.count, 'index', 'indexes')} built in {built.seconds:.2f} seconds"

@@ -120,8 +120,7 @@ def _remaining_commands(
 ) -> list[str]:
     with closing(DriverSession(server)) as source, closing(DriverSession(found)) as destination:
         remainder = find_remainder(source, destination, tables)
-    for notice in remainder.notices:
-        output.warn(notice)
+    output.warn(*remainder.notices)
     return [remote.query_command(found, query) for query in remainder.queries]
 
 
@@ -242,15 +241,13 @@ def _write(
         )
         notes += (f"    {command}" for command in commands)
     preview = list(_format_plans(plans, is_preview=True))
-    for notice in (notice for plan in plans for notice in plan.notices):
-        output.warn(notice)
+    output.warn(*(notice for plan in plans for notice in plan.notices))
     is_refused = not request["replace"] and any(plan.is_destructive for plan in plans)
     if request["dry_run"]:
         needs = ["Changing or deleting rows needs --replace."] if is_refused else []
         output.done([*preview, f"into {url}", *notes, *needs], document)
     if is_refused:
-        for line in preview:
-            output.notice(line)
+        output.notice(*preview)
         raise ToolFailed(f"Nothing was written: rows in {url} would be changed or deleted.", "--replace allows that.")
     try:
         with output.progress_bar("writing") as bar:

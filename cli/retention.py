@@ -8,7 +8,7 @@ from typing import Any, Final
 import click
 
 from rewinddb.cli.click_classes import FiniteFloat
-from rewinddb.cli.options import combine
+from rewinddb.cli.options import Decorator, combine
 from rewinddb.model.formatting import plural
 
 NO_RULE: Final = "none"
@@ -32,22 +32,13 @@ class _NumberOrNone(click.types.StringParamType):
         return value if value == NO_RULE else self._number.convert(value, param, ctx)
 
 
-retention_options = combine(
-    *(
-        click.option(f"--{field.replace('_', '-')}", type=number, help=f"Retention: {text}.")
-        for field, (number, text) in _OPTIONS.items()
-    )
-)
+def _option(field: str, **more: Any) -> Decorator:
+    return click.option(f"--{field.replace('_', '-')}", help=f"Retention: {_OPTIONS[field][1]}.", **more)
+
+
+retention_options = combine(*(_option(field, type=number) for field, (number, _) in _OPTIONS.items()))
 retention_update_options = combine(
-    *(
-        click.option(
-            f"--{field.replace('_', '-')}",
-            type=_NumberOrNone(number),
-            metavar=_NumberOrNone.name,
-            help=f"Retention: {text}.",
-        )
-        for field, (number, text) in _OPTIONS.items()
-    )
+    *(_option(field, type=_NumberOrNone(number), metavar=_NumberOrNone.name) for field, (number, _) in _OPTIONS.items())
 )
 
 

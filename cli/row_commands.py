@@ -6,9 +6,9 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient, Row
-from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output
+from rewinddb.cli.admin_client import Row, connect_command
+from rewinddb.cli.options import client_options
+from rewinddb.cli.output import EXIT_CODES
 
 
 def add_update_command(group: click.Group, command: str, table: str, changes: Row, outcome: str, summary: str) -> None:
@@ -18,8 +18,7 @@ def add_update_command(group: click.Group, command: str, table: str, changes: Ro
     @click.argument("name")
     @client_options
     def update(name: str, **flags: Any) -> None:
-        output = Output(flags)
-        with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        with connect_command(flags) as (output, client):
             client.update(table, _primary_key(client.row_by_name(table, name)), changes)
             output.done([f"{name} {outcome}"], client.row_by_name(table, name))
 
@@ -30,8 +29,7 @@ def add_remove_command(group: click.Group, table: str, summary: str) -> None:
     @click.option("--dry-run", is_flag=True, help="Only check that it exists.")
     @client_options
     def remove(name: str, dry_run: bool, **flags: Any) -> None:
-        output = Output(flags)
-        with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+        with connect_command(flags) as (output, client):
             row = client.row_by_name(table, name)
             if not dry_run:
                 client.delete(table, _primary_key(row))

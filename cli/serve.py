@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, MutableMapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -53,6 +54,9 @@ def setting_option(flag: str, dotted: str, help_text: str, **more: Any) -> Calla
     return click.option(flag, dotted.replace(".", "__"), default=None, help=f"{help_text} [{dotted}]", **more)
 
 
+file_setting = partial(setting_option, type=PathArgument(), metavar="FILE")
+
+
 def pop_password_variables(environment: MutableMapping[str, str]) -> dict[str, str]:
     """Returns the initial password settings from a container's variables. Raises BadSetting.
 
@@ -87,12 +91,11 @@ def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str,
 @click.option("--bind", metavar="ADDRESS", multiple=True, help="Address for all ports; `all` for every interface.")
 @click.option("--no-http", is_flag=True, help="Do not open the HTTP port.")
 @setting_option("--data-dir", "server.data_dir", "Data directory.", type=DataDirPath())
-@click.option(
+@setting_option(
     "--expect-data",
-    "server__expect_data",
+    "server.expect_data",
+    "Refuse an empty data directory, whose disk may not be mounted.",
     is_flag=True,
-    default=None,
-    help="Refuse an empty data directory, whose disk may not be mounted. [server.expect_data]",
 )
 @setting_option("--name", "server.name", "The server's name in system tables.")
 @setting_option(
@@ -109,19 +112,12 @@ def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str,
     help="Join the cluster that issued this token. [cluster.join]",
 )
 @setting_option("--peers", "cluster.peers", "Host names of all servers, for discovery.", metavar="HOST,HOST,...")
+@file_setting("--secret-file", "cluster.secret_file", "File with the secret that the servers of --peers share.")
 @setting_option(
-    "--secret-file",
-    "cluster.secret_file",
-    "File with the secret that the servers of --peers share.",
-    type=PathArgument(),
-    metavar="FILE",
-)
-@click.option(
     "--as-new-cluster",
-    "cluster__as_new_cluster",
+    "cluster.as_new_cluster",
+    "Start a new cluster from this data directory, a copy or the last survivor.",
     is_flag=True,
-    default=None,
-    help="Start a new cluster from this data directory, a copy or the last survivor. [cluster.as_new_cluster]",
 )
 @setting_option(
     "--bootstrap-vault",
@@ -147,26 +143,17 @@ def reject_empty(ctx: click.Context, option: click.Parameter, values: tuple[str,
     "--cache-bytes", "storage.cache_bytes", "Memory for cached rows.", type=_number_or_text, metavar="BYTES|auto"
 )
 @setting_option("--durability", "writes.durability", "Default durability of writes: hard or soft.")
-@setting_option(
-    "--initial-password-file",
-    "admin.initial_password_file",
-    "File with admin's password, used if there is none yet.",
-    type=PathArgument(),
-    metavar="FILE",
+@file_setting(
+    "--initial-password-file", "admin.initial_password_file", "File with admin's password, used if there is none yet."
 )
-@click.option(
+@setting_option(
     "--require-password/--no-require-password",
-    "admin__require_password",
-    default=None,
+    "admin.require_password",
+    "Refuse to listen on a network while admin has no password.",
     envvar="REWINDDB_REQUIRE_PASSWORD",
-    help="Refuse to listen on a network while admin has no password. [admin.require_password]",
 )
-@setting_option(
-    "--reset-password-file",
-    "admin.reset_password_file",
-    "File with a new password for admin, to replace a lost one.",
-    type=PathArgument(),
-    metavar="FILE",
+@file_setting(
+    "--reset-password-file", "admin.reset_password_file", "File with a new password for admin, to replace a lost one."
 )
 @setting_option("--log-level", "logging.level", "debug, info, warning or error.")
 @setting_option("--log-format", "logging.format", "text or json.")

@@ -78,8 +78,7 @@ def promote(data_dir: Path, to: str | None, without_vault: bool, **flags: Any) -
             if files.promotion.read() is not None:
                 output.warn("The promotion was already accepted, and continues.")
             raise
-    for warning in done.warnings:
-        output.warn(warning)
+    output.warn(*done.warnings)
     time, predecessor = format_time(done.time_ms), done.predecessor or done.cluster_id
     lines = [
         f"The server is ready, with the data as of log index {done.log_index} ({time})",

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.admin_client import connect_command
 from rewinddb.cli.click_classes import SectionedCommand
-from rewinddb.cli.options import client_options, pop_connection_params
-from rewinddb.cli.output import EXIT_CODES, Output
+from rewinddb.cli.options import client_options
+from rewinddb.cli.output import EXIT_CODES
 
 TABLE = "role_changes"
 
@@ -22,8 +22,7 @@ def demote(**flags: Any) -> None:
     A standby can then take over without loss: run `rewinddb standby promote` there. `rewinddb promote` reverses the
     demotion.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         row = client.run_job(TABLE, {"action": "demote"}, "demotion", quiet=output.quiet)
     lines = [
         f"The cluster is read-only, and its vaults have every write up to log index {row['log_index']}",
@@ -42,10 +41,8 @@ def promote(discard: tuple[str, ...], **flags: Any) -> None:
     Each cluster that --discard names becomes read-only, and the URLs of the vaults lead to this one. To turn a standby
     into a server, see `rewinddb standby promote`.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         row = client.run_job(TABLE, {"action": "promote", "discard": list(discard)}, "promotion", quiet=output.quiet)
-    for warning in row.get("warnings", ()):
-        output.warn(warning)
+    output.warn(*row.get("warnings", ()))
     resumed = [f"It replicates {url} again"] if (url := row.get("resumed_source")) else []
     output.done(["This cluster is current, and accepts writes", *resumed, "promotion successful"], row)

@@ -135,8 +135,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 announcement=announcement,
             )
             exported = None if handle is None else _export_conflicts(client, request, row, handle)
-        for warning in row.get("warnings", ()):
-            output.warn(warning)
+        output.warn(*row.get("warnings", ()))
         if announced and "equivalent_restore" not in row:
             output.warn(
                 f"{announced[0]['table']} was written during the preview. The restore would discard those writes."

@@ -16,7 +16,7 @@ import click
 from msgspec import to_builtins
 
 from rewinddb.backup.vaults.format.locations import directory_url, local_directory
-from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, without_none
+from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row, connect_command, without_none
 from rewinddb.cli.backup import DEPTHS
 from rewinddb.cli.click_classes import EXISTING_TABLE, PathArgument, SectionedGroup
 from rewinddb.cli.options import (
@@ -77,8 +77,7 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
 
     Files and environment variables are read on the server.
     """
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         fields = {
             "id": str(uuid4()),
             "name": name,
@@ -104,9 +103,7 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
                 output.warn(f"server {server} cannot reach vault {name}, and could not archive as leader: {state}")
         if warning := row.get("storage_warning"):
             output.warn(warning)
-        for line in (*_format_vault(row), f"vault {name} added"):
-            output.result(line)
-        output.done([], row)
+        output.done([*_format_vault(row), f"vault {name} added"], row)
 
 
 def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIMEOUT_S) -> Row:
@@ -197,8 +194,7 @@ def _warn_if_declared_otherwise(output: Output, client: AdminClient, name: str) 
 @client_options
 def list_vaults(**flags: Any) -> None:
     """List the server's vaults and the state of log archiving."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         rows = client.rows("vaults")
         output.done(
             [line for row in rows for line in _format_vault(row)] or ["The server has no vaults."], {"vaults": rows}
@@ -290,8 +286,7 @@ def _check_contents(name: str, contents: Row) -> list[Check]:
 @client_options
 def sync(source: str, target: str, **flags: Any) -> None:
     """Copy missing base backups and log segments from the vault FROM to the vault TO."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         request = {"task": "sync", "vaults": [source], "to": target}
         row = client.run_job("backup_tasks", request, "sync", quiet=output.quiet)
         result = (row["result"] or {}).get(source, {})
@@ -366,8 +361,7 @@ def schedule() -> None:
 @client_options
 def add_schedule(name: str, selected: tuple[str, ...], vaults: tuple[str, ...], **flags: Any) -> None:
     """Run a task at the times of a cron expression, such as "0 3 * * *"."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         fields = {field: flags[field] for field in ("cron", "timezone", "action", "full", "depth", "parts", "to")}
         fields |= {"id": str(uuid4()), "name": name, "vaults": list(vaults), **split_names(selected)}
         client.insert(SCHEDULES, without_none(fields))
@@ -386,8 +380,7 @@ def _format_schedule(row: Row) -> str:
 @client_options
 def list_schedules(**flags: Any) -> None:
     """List the schedules."""
-    output = Output(flags)
-    with output.errors(), AdminClient(pop_connection_params(flags)) as client:
+    with connect_command(flags) as (output, client):
         rows = client.rows(SCHEDULES)
         output.done(list(map(_format_schedule, rows)) or ["There are no schedules."], {"schedules": rows})
 
