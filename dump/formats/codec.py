@@ -19,7 +19,7 @@ import lzma
 import struct
 import zlib
 from collections.abc import Callable
-from typing import IO, Protocol, cast
+from typing import IO, cast
 
 import zstandard
 
@@ -35,21 +35,25 @@ _ZST_INPUT_BYTES = 1 << 10  # expands to at most 32 MiB
 _READ_BYTES = 1 << 18
 
 
-class Codec(Protocol):
-    """A compression format. `compress` must be thread-safe."""
+class Codec:
+    """A compression format, which by itself leaves the data as it is. `compress` must be thread-safe."""
 
-    suffix: str
+    suffix = ""
 
-    def head(self) -> bytes: ...
+    def head(self) -> bytes:
+        return b""
 
-    def compress(self, data: bytes) -> bytes: ...
+    def compress(self, data: bytes) -> bytes:
+        return data
 
-    def stored(self, data: bytes) -> bytes: ...
+    def stored(self, data: bytes) -> bytes:
+        return data
 
-    def tail(self, crc: int, length: int) -> bytes: ...
+    def tail(self, crc: int, length: int) -> bytes:
+        return b""
 
 
-class GzCodec:
+class GzCodec(Codec):
     suffix = ".gz"
 
     def __init__(self, level: int | None = None) -> None:
@@ -73,14 +77,11 @@ class GzCodec:
         return b"\x03\0" + struct.pack("<LL", crc, length & 0xFFFFFFFF)
 
 
-class ZstCodec:
+class ZstCodec(Codec):
     suffix = ".zst"
 
     def __init__(self, level: int | None = None) -> None:
         self.level = ZST_LEVEL if level is None else level
-
-    def head(self) -> bytes:
-        return b""
 
     def compress(self, data: bytes) -> bytes:
         return zstandard.ZstdCompressor(level=self.level, write_checksum=True).compress(data)
@@ -95,30 +96,11 @@ class ZstCodec:
             parts += [struct.pack("<L", len(block) << 3 | is_last)[:3], block]
         return b"".join(parts)
 
-    def tail(self, crc: int, length: int) -> bytes:
-        return b""
-
-
-class PlainCodec:
-    suffix = ""
-
-    def head(self) -> bytes:
-        return b""
-
-    def compress(self, data: bytes) -> bytes:
-        return data
-
-    def stored(self, data: bytes) -> bytes:
-        return data
-
-    def tail(self, crc: int, length: int) -> bytes:
-        return b""
-
 
 def get_codec(name: str, level: int | None = None) -> Codec:
     """The codec `gz`, `zst` or `none`."""
     if name == "none":
-        return PlainCodec()
+        return Codec()
     return ZstCodec(level) if name == "zst" else GzCodec(level)
 
 

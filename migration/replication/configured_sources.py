@@ -24,16 +24,8 @@ def configured_sources(sources: Iterable[Source]) -> list[SourceSettings]:
         parse_address(source.url)
         only = [name.strip() for name in source.only.split(",") if name.strip()]
         Selection.parse(only)
-        found.append(
-            SourceSettings(
-                url=source.url,
-                password_file=source.password_file,
-                tls_ca_file=source.tls_ca_file,
-                only=only,
-                max_bytes_per_second=source.max_bytes_per_second,
-                full_speed=source.full_speed,
-            )
-        )
+        fields = {name: getattr(source, name) for name in SourceSettings.__struct_fields__}
+        found.append(SourceSettings(**fields | {"only": only}))
     if len(found) > 1:
         raise BadSetting("sources: only one source is supported; replicate each cluster to a server of its own")
     return found

@@ -20,8 +20,8 @@ from hypothesis import strategies as st
 
 from rewinddb.dump.formats import tar_writer
 from rewinddb.dump.formats.codec import (
+    Codec,
     GzCodec,
-    PlainCodec,
     ZstCodec,
     codec_for_file,
     crc32_combine,
@@ -33,7 +33,7 @@ from rewinddb.dump.formats.tar_writer import TarWriter
 from rewinddb.model.errors import UnfitArchive
 from tests.example_counts import examples
 
-CODECS = [GzCodec, ZstCodec, PlainCodec]
+CODECS = [GzCodec, ZstCodec, Codec]
 LONG = "top/" + "d" * 100 + "/" + "t" * 120 + ".json"
 
 
@@ -131,7 +131,7 @@ def test_any_chunking(contents: list[Any], codec: Any, out: Any, piece_bytes: in
 
 def test_large_member_is_spooled_to_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tar_writer, "SPOOL_BYTES", 1000)
-    data = written(Pipe(), PlainCodec, [("top/db/a.json", [b"z" * 5000, b"y" * 5000])])
+    data = written(Pipe(), Codec, [("top/db/a.json", [b"z" * 5000, b"y" * 5000])])
     assert read_here(data) == [("top/db/a.json", b"z" * 5000 + b"y" * 5000)]
 
 
@@ -187,7 +187,7 @@ def test_corrupt_bytes_never_crash_the_reader(data: st.DataObject) -> None:
         return
 
 
-ARCHIVE = written(io.BytesIO(), PlainCodec, [("top/a", b"a"), (LONG, b"b")])[: 5 * 1024]
+ARCHIVE = written(io.BytesIO(), Codec, [("top/a", b"a"), (LONG, b"b")])[: 5 * 1024]
 
 
 def header(**changes: bytes) -> bytes:
@@ -229,7 +229,7 @@ def test_hostile_headers_are_rejected(data: bytes) -> None:
 
 
 def test_header_length_is_independent_of_size() -> None:
-    tar = TarWriter(io.BytesIO(), PlainCodec(), 0)
+    tar = TarWriter(io.BytesIO(), Codec(), 0)
     for name, length in (("top/db/a.json", 512), (LONG, 1536)):
         assert {len(tar._header(name, size)) for size in (0, 8 << 30, 1 << 50)} == {length}
     big = tar._header("top/db/a.json", 1 << 50) + b"x" * 512
@@ -266,7 +266,7 @@ def test_codecs_by_name() -> None:
 @pytest.mark.parametrize("size", [0, 1, 8704, 8705, 9216, 9728])
 def test_archive_ends_with_two_empty_blocks_and_a_full_record(size: int) -> None:
     for content in (b"x" * size, [b"x" * size]):
-        data = written(io.BytesIO(), PlainCodec, [("a", content)])
+        data = written(io.BytesIO(), Codec, [("a", content)])
         assert len(data) == (10240 if size <= 8704 else 20480) and data.endswith(bytes(1024))
 
 
@@ -274,7 +274,7 @@ def test_archive_ends_with_two_empty_blocks_and_a_full_record(size: int) -> None
 def test_buffering_is_bounded_and_threads_exit(monkeypatch: pytest.MonkeyPatch, end: Any) -> None:
     monkeypatch.setattr(tar_writer, "CHUNK_BYTES", 100)
     out, threads = io.BytesIO(), set(threading.enumerate())
-    tar = TarWriter(out, PlainCodec(), 0, threads=2)
+    tar = TarWriter(out, Codec(), 0, threads=2)
     member = tar.begin("a")
     member.write(b"x" * 5000)
     assert 5000 - 600 < out.tell() - 512 < 5000
@@ -284,5 +284,5 @@ def test_buffering_is_bounded_and_threads_exit(monkeypatch: pytest.MonkeyPatch, 
 
 
 def test_members_have_dump_time_and_owner_only_mode() -> None:
-    with tarfile.open(fileobj=io.BytesIO(written(io.BytesIO(), PlainCodec, [("a", b"a"), ("b", [b"b"])]))) as tar:
+    with tarfile.open(fileobj=io.BytesIO(written(io.BytesIO(), Codec, [("a", b"a"), ("b", [b"b"])]))) as tar:
         assert [(member.mode, member.mtime) for member in tar] == [(0o600, 1_700_000_000)] * 2
