@@ -26,7 +26,6 @@ from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.text_files import read_text
 from rewinddb.model.tls_signs import TLS_CIPHERS
-from rewinddb.model.user_paths import expand_home
 
 DEFAULT_PORTS: Final = {"driver": 28015, "cluster": 29015, "http": 8080}
 _LISTENERS: Final = tuple(DEFAULT_PORTS)
@@ -38,10 +37,13 @@ RETHINKDB_ARGUMENTS: Final = "rewinddb.rethinkdb_arguments"
 class DataDirPath(PathArgument):
     """The name of a server's data directory."""
 
-    def expand(self, name: str) -> str:
-        """Raises BadSetting if expanding `~` would hide existing data."""
-        check_data_dir_name(name)
-        return expand_home(name)
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Fails if expanding `~` would hide existing data."""
+        try:
+            check_data_dir_name(str(value))
+        except BadSetting as error:
+            self.fail(str(error), param, ctx)
+        return super().convert(value, param, ctx)
 
 
 @dataclass(slots=True)

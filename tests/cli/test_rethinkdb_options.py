@@ -259,10 +259,11 @@ def test_expanding_a_tilde_never_hides_existing_data(settings_of, tmp_path, word
     assert settings_of("serve", "--data-dir", "./~/db")[1].server.data_dir == "./~/db"
 
 
-def test_file_below_a_literal_tilde_is_found(settings_of, tmp_path):
+def test_file_below_a_literal_tilde_needs_a_dot(settings_of, tmp_path):
     Path("./~").mkdir()
     Path("./~/s.yaml").write_text("---\nserver: {name: literal}\n")
-    assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "literal"
+    assert settings_of("serve", "--config", "~/s.yaml")[0].exit_code == 2
+    assert settings_of("serve", "--config", "./~/s.yaml")[1].server.name == "literal"
     (tmp_path / "home").mkdir()
     (tmp_path / "home/s.yaml").write_text("server: {name: home}\n")
     assert settings_of("serve", "--config", "~/s.yaml")[1].server.name == "home"
