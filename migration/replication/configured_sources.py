@@ -25,7 +25,7 @@ def configured_sources(sources: Iterable[Source]) -> list[SourceSettings]:
         only = [name.strip() for name in source.only.split(",") if name.strip()]
         Selection.parse(only)
         fields = {name: getattr(source, name) for name in SourceSettings.__struct_fields__}
-        found.append(SourceSettings(**fields | {"only": only}))
+        found.append(replace(SourceSettings(**fields), only=only))
     if len(found) > 1:
         raise BadSetting("sources: only one source is supported; replicate each cluster to a server of its own")
     return found
