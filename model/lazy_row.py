@@ -75,7 +75,6 @@ _encode: Final = msgspec.json.Encoder().encode
 _encode_sorted: Final = msgspec.json.Encoder(order="sorted").encode
 _OBJECT, _ARRAY = b"{["
 _EMPTY: Final = {_OBJECT: dict, _ARRAY: list, ord('"'): str}
-_TESTS: Final = frozenset(Test)
 _ONLY_PRESENCE: Final = {Test.PRESENCE: None}
 
 
@@ -103,7 +102,7 @@ def path_tree(paths: Iterable[FieldPath]) -> PathTree:
 
 def has_needed_members(members: Members, tree: PathTree) -> bool:
     """Whether no read of an object fails for a missing field. Such an error shows the whole object."""
-    return all(tree[name] == _ONLY_PRESENCE for name in tree.keys() - members.keys() - _TESTS)
+    return all(name in members or inner == _ONLY_PRESENCE or name.__class__ is Test for name, inner in tree.items())
 
 
 class _TooLarge(Exception):
