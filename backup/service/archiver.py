@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from functools import partial
 from math import inf
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final
 
 from msgspec import UNSET
 from twisted.internet.defer import ensureDeferred
@@ -80,37 +80,8 @@ RECORD_INTERVAL_BYTES: Final = 64 << 20
 SCAN_BYTES: Final = 4096  # bytes of log read at a time when searching for the first change
 
 
-class LogState(Protocol):
+class LogState:
     """The archiver's view of this server's log."""
-
-    @property
-    def first_index(self) -> int: ...
-    @property
-    def archivable_index(self) -> int:
-        """The last entry that is committed, synced and applied here."""
-
-    @property
-    def is_idle(self) -> bool:
-        """Whether the log ends at `archivable_index`."""
-
-    @property
-    def may_be_deposed(self) -> bool:
-        """Whether another member may have been elected, which this one learns a moment later."""
-
-    @property
-    def folder(self) -> str: ...
-    def terms(self, low: int, high: int) -> list[tuple[int, int]]:
-        """Returns the (first entry, raft_term) runs that cover the entries `low` to `high`."""
-
-    def next_change_ms(self, after_index: int) -> int | None:
-        """Returns the timestamp of the first change after that entry, or None."""
-
-    def bytes_from(self, index: int) -> int:
-        """Estimates the size of the log from that entry on."""
-
-
-class ServerLog:
-    """Implements `LogState` for this server's log."""
 
     def __init__(self, node: Node, store: LogStore) -> None:
         self._node = node
@@ -123,20 +94,25 @@ class ServerLog:
 
     @property
     def archivable_index(self) -> int:
+        """The last entry that is committed, synced and applied here."""
         return min(self._node.applied_index, self._store.synced_index)
 
     @property
     def is_idle(self) -> bool:
+        """Whether the log ends at `archivable_index`."""
         return self._node.last_index == self.archivable_index
 
     @property
     def may_be_deposed(self) -> bool:
+        """Whether another member may have been elected, which this one learns a moment later."""
         return bool(self._node.core.others) and not self._node.core.has_lease
 
     def terms(self, low: int, high: int) -> list[tuple[int, int]]:
+        """Returns the (first entry, raft_term) runs that cover the entries `low` to `high`."""
         return self._store.term_runs(low, high)
 
     def next_change_ms(self, after_index: int) -> int | None:
+        """Returns the timestamp of the first change after that entry, or None."""
         low, end = max(after_index + 1, self._store.first_index()), self.archivable_index + 1
         while low < end:
             for entry in self._store.entries(low, end, SCAN_BYTES):
@@ -146,6 +122,7 @@ class ServerLog:
         return None
 
     def bytes_from(self, index: int) -> int:
+        """Estimates the size of the log from that entry on."""
         segments = self._store.segments
         after = [segment.first_index for segment in segments[1:]] + [1 << 63]
         return sum(segment.end for segment, following in zip(segments, after, strict=True) if following > index)

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Final, Protocol
+from typing import Final
 
+from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.model.errors import RewindError
-from rewinddb.reql.context.data import RetainedLog
 
 READ_BYTES: Final = 128 << 10  # bytes of log read between two yields
 
@@ -15,20 +15,10 @@ class LogReleased(RewindError):
     """The server deleted log entries before a job had read them."""
 
 
-class RecentLog(Protocol):
-    """The end of the leader's log (`server.data.replica.Replica`)."""
-
-    @property
-    def applied_index(self) -> int: ...
-    @property
-    def retained(self) -> RetainedLog: ...
-    def unapplied_entries(self) -> list[tuple[int, bytes]]: ...
-
-
 class RecentEntries:
     """The entries after `log_index`, each of which is read once."""
 
-    def __init__(self, log: RecentLog, log_index: int) -> None:
+    def __init__(self, log: PipelinedData, log_index: int) -> None:
         self._log = log
         self._log_index = log_index
 

@@ -25,7 +25,7 @@ from rewinddb.backup.service.archiver import (
     UNAVAILABLE,
     Archiver,
     ArchiveStatus,
-    ServerLog,
+    LogState,
 )
 from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, LogExtent
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
@@ -103,7 +103,7 @@ class BackupService:
             max_incrementals=settings.max_incremental_backups,
         )
         shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
-        self.state = ServerLog(server.node, server.log_store)
+        self.state = LogState(server.node, server.log_store)
         self.write_news = server.replica.destructive.news
         self.peers = BackupPeers(context.data_dir)
         self.archiver = Archiver(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -20,20 +20,11 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.server.alerts.documents import ALERTS, Alert
 from rewinddb.server.host.background_task import BackgroundTask
+from rewinddb.server.jobs.documents import SystemDocuments
 
 log = logging.getLogger("rewinddb.server")
 
 RETRY_S: Final = 10.0
-
-
-class AlertLog(Protocol):
-    """The part of `SystemDocuments` that the store uses."""
-
-    @property
-    def catalog(self) -> Callable[[], Catalog]: ...
-    @property
-    def is_leader(self) -> Callable[[], bool]: ...
-    def change(self, make_effects: Callable[[Catalog], list[Effect]], /) -> Deferred[None]: ...
 
 
 @dataclass(slots=True)
@@ -54,7 +45,7 @@ class AlertStore:
 
     def __init__(
         self,
-        documents: AlertLog,
+        documents: SystemDocuments,
         stored: str,
         store: Callable[[str], Deferred[None]],
         cluster_id: str,

@@ -7,9 +7,9 @@ size limit.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple
 
 from twisted.internet.defer import Deferred
 from twisted.internet.protocol import Factory, connectionDone
@@ -25,11 +25,13 @@ from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.cluster.cluster import Cluster
+from rewinddb.server.cluster.discovery_protocol import AdmissionRequest
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS, InvitationDocument, refusal_reason
 from rewinddb.server.cluster.join_protocol import (
     LENGTH,
     MAGIC,
     MAX_BYTES,
+    JoinPayload,
     JoinRefused,
     Membership,
     ReceivedJoinRequest,
@@ -247,22 +249,9 @@ class JoinHandler:
         return None
 
 
-class JoiningServer(Protocol):
-    """The details that a joining server reports."""
-
-    @property
-    def server_id(self) -> str: ...
-    @property
-    def name(self) -> str: ...
-    @property
-    def address(self) -> str: ...
-    @property
-    def program(self) -> str: ...
-    @property
-    def features(self) -> Sequence[str]: ...
-
-
-def add_member(cluster: Cluster, secret: bytes, payload: JoiningServer, invitation_id: str) -> Membership:
+def add_member(
+    cluster: Cluster, secret: bytes, payload: JoinPayload | AdmissionRequest, invitation_id: str
+) -> Membership:
     """Adds a member through the leader. Runs in a fiber. Raises the leader's error."""
     about = {"address": payload.address, "version": payload.program, "features": list(payload.features)}
     fields = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}

@@ -33,8 +33,9 @@ from rewinddb.reql.context.row_check import Refusals, RowCheck
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.leadership import Leader
-from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.transactions import Transactions
+from rewinddb.storage.pending_writes import PendingWrites
 
 
 class Submit(Protocol):
@@ -66,7 +67,7 @@ class CommitGate:
         self,
         leader: Leader,
         rows: LiveRows,
-        pending: PendingRows,
+        pending: PendingWrites,
         fibers: FiberWaiter,
         transactions: Transactions,
         constraints: EnforcedConstraints,

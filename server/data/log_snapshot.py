@@ -10,7 +10,8 @@ from collections.abc import Callable
 from functools import partial
 
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf, Layer, Pair, Span
-from rewinddb.server.data.ports import LiveRows, LocalSnapshotRows, PendingRows
+from rewinddb.server.data.ports import LiveRows, LocalSnapshotRows
+from rewinddb.storage.pending_writes import PendingWrites
 
 
 class LogSnapshot:
@@ -18,7 +19,7 @@ class LogSnapshot:
 
     __slots__ = ("_counts", "_layers", "_pending", "_rows", "_staged", "_view")
 
-    def __init__(self, rows: LiveRows, pending: PendingRows) -> None:
+    def __init__(self, rows: LiveRows, pending: PendingWrites) -> None:
         self._rows = rows
         self._pending = pending
         self._view: LocalSnapshotRows | None = None

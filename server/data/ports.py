@@ -1,12 +1,11 @@
-"""The interfaces that the data access layer depends on: the log, the applied state, pending writes and fibers."""
+"""The interfaces that the data access layer depends on: the log, the applied state and fibers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
-from rewinddb.model.catalog import Catalog
-from rewinddb.model.effect import Effect
+from rewinddb.consensus.messages import Entry
 from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.storage.read_states import ReadStates
@@ -58,45 +57,12 @@ class LiveRows(RowReader, Protocol):
     def view(self) -> LocalSnapshotRows: ...
 
 
-class RetainedEntry(Protocol):
-    """One entry of the log."""
-
-    @property
-    def index(self) -> int: ...
-    @property
-    def kind(self) -> int: ...
-    @property
-    def data(self) -> bytes: ...
-
-
 class RetainedEntries(Protocol):
     """The entries that the log still has (`consensus.logstore.LogStore`)."""
 
     def first_index(self) -> int: ...
-    def entries(self, low: int, high: int, max_bytes: int) -> Sequence[RetainedEntry]:
+    def entries(self, low: int, high: int, max_bytes: int) -> Sequence[Entry]:
         """Entries low to high - 1, at least one."""
-
-
-class PendingRows(Protocol):
-    """Rows as they will be when pending writes are applied (`storage.pending_writes.PendingWrites`)."""
-
-    batched: dict[tuple[int, bytes], bytes | None]
-
-    @property
-    def dropped(self) -> Container[int]:
-        """The tables whose drop is not applied yet."""
-
-    @property
-    def catalog(self) -> Catalog: ...
-    def get(self, table_id: int, key: bytes) -> bytes | None: ...
-    def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]: ...
-    def staged_at(self, table_id: int, key: bytes) -> int: ...
-    def copy_staged(self) -> dict[tuple[int, bytes], tuple[int, bytes | None]]: ...
-    def staged_since(self, table_id: int, log_index: int) -> tuple[int, list[tuple[bytes, bytes | None]]]: ...
-    def catalog_effects(self) -> list[Effect]: ...
-    def stage(self, log_index: int, effects: Sequence[Effect]) -> None: ...
-    def settle(self, applied_index: int) -> None: ...
-    def drop(self) -> None: ...
 
 
 class FiberWaiter(Protocol):

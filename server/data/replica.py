@@ -39,12 +39,13 @@ from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_eff
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership, not_leader_error
-from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows, ReplicatedLog, RetainedEntries, SnapshotRows
+from rewinddb.server.data.ports import FiberWaiter, LiveRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
 from rewinddb.server.data.unique_builds import UniqueBuilds
 from rewinddb.server.data.write_batch import MAX_BATCH_BYTES, MAX_BATCH_ROWS, WriteBatch
+from rewinddb.storage.pending_writes import PendingWrites
 
 log = logging.getLogger("rewinddb.server")
 
@@ -64,7 +65,7 @@ class Replica:
         self,
         log: ReplicatedLog,
         rows: LiveRows,
-        pending: PendingRows,
+        pending: PendingWrites,
         fibers: FiberWaiter,
         now_ms: Callable[[], int],
         *,
@@ -128,7 +129,7 @@ class Replica:
         self.retained: RetainedLog = self
         self._bind(log, rows, pending, gate)
 
-    def _bind(self, log: ReplicatedLog, rows: LiveRows, pending: PendingRows, gate: CommitGate) -> None:
+    def _bind(self, log: ReplicatedLog, rows: LiveRows, pending: PendingWrites, gate: CommitGate) -> None:
         """Binds methods to save a call per row read. Their objects are never replaced."""
         self.catalog: Catalog = rows.catalog
         self.can_read = log.can_read

@@ -24,8 +24,9 @@ from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown
 from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.data.attempt import Attempt
 from rewinddb.server.data.leadership import Leader, SchemaCandidate
-from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.transactions import Transactions
+from rewinddb.storage.pending_writes import PendingWrites
 
 MAX_EXAMPLES: Final = 5
 MAX_NOTED: Final = 1000  # rows that did not match a candidate when they were written; with more, it fails
@@ -77,7 +78,7 @@ class Schemas:
     option = SCHEMA
 
     def __init__(
-        self, leader: Leader, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter, transactions: Transactions
+        self, leader: Leader, rows: LiveRows, pending: PendingWrites, fibers: FiberWaiter, transactions: Transactions
     ) -> None:
         self._leader = leader
         self._rows = rows

@@ -35,8 +35,9 @@ from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_
 from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.leadership import Leader, Leadership
 from rewinddb.server.data.log_snapshot import LogSnapshot
-from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.read_set import ForeignWrite, ReadSet
+from rewinddb.storage.pending_writes import PendingWrites
 from rewinddb.storage.sindex import entry_keys
 
 FREE_ATTEMPTS: Final = 2  # before a query reserves its tables
@@ -99,7 +100,7 @@ class Transactions:
         self,
         leader: Leader,
         rows: LiveRows,
-        pending: PendingRows,
+        pending: PendingWrites,
         fibers: FiberWaiter,
         limits: AtomicLimits,
         seconds: MonotonicClock,

@@ -25,7 +25,8 @@ from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.attempt import Attempt, Conflict
 from rewinddb.server.data.leadership import Leader
 from rewinddb.server.data.overlay import Span
-from rewinddb.server.data.ports import FiberWaiter, LiveRows, PendingRows
+from rewinddb.server.data.ports import FiberWaiter, LiveRows
+from rewinddb.storage.pending_writes import PendingWrites
 
 BUILD_WAIT_S: Final = 60  # how long a write waits for a new leader to build a unique index
 POLL_S: Final = 0.05
@@ -78,7 +79,7 @@ class _PendingKeys:
     again once most of them are outdated. They hold hashes, since keys can be long.
     """
 
-    def __init__(self, enforced: EnforcedIndexes, pending: PendingRows) -> None:
+    def __init__(self, enforced: EnforcedIndexes, pending: PendingWrites) -> None:
         self.enforced = enforced
         self._pending = pending
         self._clear()
@@ -119,7 +120,7 @@ class _PendingKeys:
 class UniqueCheck:
     """Implements `reql.context.row_check.RowCheck`."""
 
-    def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingRows) -> None:
+    def __init__(self, pending_keys: _PendingKeys, rows: LiveRows, pending: PendingWrites) -> None:
         self._pending_keys = pending_keys
         self._enforced = pending_keys.enforced
         self._scan = partial(with_pause, keep_going, rows.scan_index_chunk)  # within a batch, and for one key
@@ -216,7 +217,7 @@ class UniqueIndexes:
 
     option = UNIQUE
 
-    def __init__(self, leader: Leader, rows: LiveRows, pending: PendingRows, fibers: FiberWaiter) -> None:
+    def __init__(self, leader: Leader, rows: LiveRows, pending: PendingWrites, fibers: FiberWaiter) -> None:
         self._leader = leader
         self._rows = rows
         self._pending = pending

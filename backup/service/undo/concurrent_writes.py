@@ -14,8 +14,9 @@ from typing import Final
 import msgspec
 
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
-from rewinddb.backup.service.recent_writes import RecentEntries, RecentLog
+from rewinddb.backup.service.recent_writes import RecentEntries
 from rewinddb.backup.service.restore.request import RESTORES
+from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.model.effect import payload_row_changes
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undo_rules import LATEST, RowHistory, RowText, WriteRun
@@ -33,7 +34,7 @@ class ConcurrentWrites:
     `written_tables` has the IDs of the undo's tables in which `catch_up` has seen a write.
     """
 
-    def __init__(self, log: RecentLog, log_index: int, file: Path) -> None:
+    def __init__(self, log: PipelinedData, log_index: int, file: Path) -> None:
         self.written_tables: set[int] = set()
         self._recent = RecentEntries(log, log_index)
         self._file = file

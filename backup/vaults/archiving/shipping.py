@@ -19,12 +19,13 @@ from typing import Final
 from rewinddb.backup.vaults.archiving.compaction import Compactor
 from rewinddb.backup.vaults.archiving.compaction_plan import is_large
 from rewinddb.backup.vaults.archiving.filter_writer import FilterWriter
+from rewinddb.backup.vaults.archiving.lease import WriterLease
 from rewinddb.backup.vaults.archiving.lease_tokens import IDLE_RENEW_INTERVAL_S, RENEW_INTERVAL_S
 from rewinddb.backup.vaults.archiving.log_repair import LogRepair
 from rewinddb.backup.vaults.archiving.resumption import ArchivedLog, WalLog, check_continues
 from rewinddb.backup.vaults.archiving.segment_listing import SegmentListing
 from rewinddb.backup.vaults.archiving.segment_writer import seal_records, store_segment
-from rewinddb.backup.vaults.archiving.write_guard import Lease, WriteGuard
+from rewinddb.backup.vaults.archiving.write_guard import WriteGuard
 from rewinddb.backup.vaults.format.access import prepare_for_writing
 from rewinddb.backup.vaults.format.manifest import SliceName
 from rewinddb.backup.vaults.format.plan import IdleMark
@@ -87,7 +88,7 @@ class Shipper:
         clock_ms: Callable[[], int],
         seconds: MonotonicClock,
         slice_bytes: int = SEGMENT_BYTES,
-        lease: Lease | None = None,
+        lease: WriterLease | None = None,
         repair_tail: LogTail | None = None,
     ) -> None:
         self._vault = vault

@@ -6,25 +6,15 @@ lease's token holds a random number and exists nowhere else. The label is read o
 
 from __future__ import annotations
 
-from typing import Protocol
-
+from rewinddb.backup.vaults.archiving.lease import WriterLease
 from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.vault import Label, Vault
-
-
-class Lease(Protocol):
-    """See `lease.WriterLease`."""
-
-    deletion_refusal: str
-
-    def check(self, max_age_s: float) -> bool: ...
-    def verify(self) -> None: ...
 
 
 class WriteGuard:
     """Both checks raise LeaseHeld or VaultMissing. Without a lease, they check only the location."""
 
-    def __init__(self, vault: Vault, lease: Lease | None) -> None:
+    def __init__(self, vault: Vault, lease: WriterLease | None) -> None:
         self._vault = vault
         self._lease = lease
         self.label: Label | None = None  # the first one that is read, unless it is set before

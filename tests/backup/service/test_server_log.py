@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from rewinddb.backup.service.archiver import SCAN_BYTES, ServerLog
+from rewinddb.backup.service.archiver import SCAN_BYTES, LogState
 from rewinddb.consensus.messages import ENTRY_OVERHEAD_BYTES, Entry, EntryKind
 from rewinddb.model.effect import encode
 from tests.backup.service.checkpoints.kit import CheckpointServer
@@ -20,7 +20,7 @@ def server(tmp_path):
 
 def seen(server, applied_index=None):
     last = server.store.last_index()
-    return ServerLog(SimpleNamespace(applied_index=applied_index or last, last_index=last), server.store)
+    return LogState(SimpleNamespace(applied_index=applied_index or last, last_index=last), server.store)
 
 
 @pytest.mark.slow
@@ -59,7 +59,7 @@ def test_only_applied_and_synced_entries_are_archivable(applied, synced, last):
         SimpleNamespace(applied_index=applied, last_index=last),
         SimpleNamespace(synced_index=synced, directory="/log"),
     )
-    log = ServerLog(node, store)
+    log = LogState(node, store)
     assert (log.archivable_index, log.is_idle) == (min(applied, synced), applied == synced == last)
 
 
@@ -78,4 +78,4 @@ def test_membership_change_is_no_change():
     entries = [Entry(1, 1, kind, encode([], 1000)) for kind in EntryKind if kind != EntryKind.NORMAL]
     entries.append(Entry(2, 1, EntryKind.NORMAL, encode([], 2000)))
     store = SimpleNamespace(directory="/log", synced_index=2, first_index=lambda: 1, entries=lambda *_: entries)
-    assert ServerLog(SimpleNamespace(applied_index=2), store).next_change_ms(0) == 2000
+    assert LogState(SimpleNamespace(applied_index=2), store).next_change_ms(0) == 2000
