@@ -203,7 +203,7 @@ class Daemon:
 
     def refuse_writes(self, reason: str) -> None:
         """Makes the server read-only. `reason` is the error message for writes."""
-        self._server.refuse_writes(reason)
+        self.assembly.replica.admission.set_refusal(self, reason)
 
     def run(self) -> int:
         """Starts the server, serves until it stops, and returns the exit code."""

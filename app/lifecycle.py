@@ -158,10 +158,6 @@ class Lifecycle:
             await server.propose([*effects, *recovery_effects(machine.catalog, identity.cluster_id, state)])
             server.directory.separated()
 
-    def refuse_writes(self, reason: str) -> None:
-        """Makes the server read-only for drivers. `reason` is the error message for writes."""
-        self._server.replica.admission.set_refusal(self, reason)
-
     def announcements(self) -> Iterator[str]:
         """Yields the startup lines in RethinkDB's order. Programs wait for the last one."""
         server = self._server

@@ -17,6 +17,7 @@ from typing import Final, NamedTuple
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
 from rewinddb.backup.images.capture_tables import Progress
 from rewinddb.backup.images.rate_limit import RateLimit
+from rewinddb.backup.images.table_reader import Rows, regroup
 from rewinddb.backup.vaults.format.manifest import DELETED, ImageBlock, ImageManifest, TableImage
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -53,7 +54,8 @@ def capture_changes(
     with closing(BlockWriter(vault)) as writer:
         for table_id, items in groupby(changes.keys, itemgetter(0)):
             table = checkpoint.catalog.stored_table(table_id)
-            for number, (keys, rows) in enumerate(_blocks(checkpoint, table_id, map(itemgetter(1), items))):
+            found = _look_up(checkpoint, table_id, map(itemgetter(1), items))
+            for number, (keys, rows) in enumerate(regroup(found, BLOCK_BYTES)):
                 stored += writer.write(f"{directory}/{table.uuid}/{number:08d}", table_id, keys, rows)
                 written[table_id] += len(rows) - rows.count(DELETED)
                 size = sum(map(len, rows))
@@ -72,25 +74,13 @@ def capture_changes(
     ]
 
 
-def _blocks(
-    checkpoint: CheckpointReader, table_id: int, keys: Iterator[bytes]
-) -> Iterator[tuple[list[bytes], list[bytes]]]:
-    """Yields (keys, rows) of about BLOCK_BYTES each. The number of keys per lookup adapts to the row size."""
-    block_keys: list[bytes] = []
-    rows: list[bytes] = []
-    size, count = 0, 1
+def _look_up(checkpoint: CheckpointReader, table_id: int, keys: Iterator[bytes]) -> Iterator[Rows]:
+    """Yields the keys with their rows. The number of keys per lookup adapts to the row size."""
+    count = 1
     while chunk := list(islice(keys, count)):
         found = [DELETED if row is None else row for row in checkpoint.get_many(table_id, chunk)]
         count = max(1, min(2 * count, MAX_LOOKUP_KEYS, BLOCK_BYTES // max(1, *map(len, found))))
-        for key, row in zip(chunk, found, strict=True):
-            block_keys.append(key)
-            rows.append(row)
-            size += len(key) + len(row)
-            if size >= BLOCK_BYTES:
-                yield block_keys, rows
-                block_keys, rows, size = [], [], 0
-    if rows:
-        yield block_keys, rows
+        yield chunk, found
 
 
 def _table_image(

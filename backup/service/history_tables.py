@@ -124,7 +124,6 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable
             readable=None if env.permissions is None else readable_uuids(catalog, env.user),
             readable_since={} if env.permissions is None else readable_periods(catalog, env.user),
             table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
-            folds=writes_filter.folds,
         )
         lists_kept = writes_filter.only_drops and env.permissions is None  # as `undrop --list` does for `admin`
         kept = frozenset(catalog.name_of(one.table) for one in catalog.kept.values() if lists_kept)

@@ -639,10 +639,10 @@ class Cluster:
         """Transfers leadership to a member as soon as that interrupts no query."""
         self._leadership_transfer.transfer_to(member_id)
 
-    def resign(self, timeout_s: float = SHUTDOWN_TRANSFER_TIMEOUT_S) -> Deferred[None]:
+    def resign(self) -> Deferred[None]:
         """Transfers leadership before shutdown. Fires when another member leads, or after the timeout."""
         done: Deferred[None] = Deferred()
-        until = self._reactor.seconds() + timeout_s
+        until = self._reactor.seconds() + SHUTDOWN_TRANSFER_TIMEOUT_S
         successor = self._successor() if self._node.is_leader and not self.is_sole_voter else None
         if successor is None:
             done.callback(None)

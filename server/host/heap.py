@@ -117,12 +117,12 @@ def release_free_memory() -> None:
         trim(0)
 
 
-def release_free_memory_regularly(interval_s: float = WORKER_RELEASE_INTERVAL_S) -> None:
+def release_free_memory_regularly() -> None:
     """For a worker that runs permanently, whose heap would otherwise keep TRIM_BYTES after each burst of work."""
 
     def run() -> None:
         while True:
-            time.sleep(interval_s)
+            time.sleep(WORKER_RELEASE_INTERVAL_S)
             release_free_memory()
 
     limit_malloc_arenas()  # the free end of any other arena is not released

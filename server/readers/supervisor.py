@@ -394,7 +394,7 @@ class ReaderSupervisor:
         """
         if not self._slots[LEASE]:
             return False
-        target = self._least_loaded(is_new=True)
+        target = min(self._available_readers(is_new=True), key=lambda reader: reader.connection_count, default=None)
         if target is None or self.clients.refusal() is not None:
             return False
         own = len(self.clients.connections) + self._listener().adopting
@@ -404,11 +404,8 @@ class ReaderSupervisor:
         """Serves a connection that a reader passed back or never received."""
         adopt_connection(self._listener(), self.clients, connection, state, send_back)
 
-    def _least_loaded(self, is_new: bool = False) -> ReaderHandle | None:
-        """The least loaded reader that long scans do not delay. `is_new`: the connection's workload is unknown."""
-        return min(self._available_readers(is_new), key=lambda reader: reader.connection_count, default=None)
-
     def _available_readers(self, is_new: bool = False) -> list[ReaderHandle]:
+        """The readers that long scans do not delay. `is_new`: the connection's workload is unknown."""
         if not len(self.running):
             return []
         scans_matter = is_new or self.placement.has_recent_point_reads()

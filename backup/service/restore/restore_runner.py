@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence, Set
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from msgspec import UNSET, structs
 from twisted.python.failure import Failure
@@ -68,7 +68,7 @@ from rewinddb.backup.vaults.planning.proved_states import require_proved
 from rewinddb.model.catalog import Catalog, Database, KeptTable
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import ReqlError, RewindError
+from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import WritingQuery
@@ -88,7 +88,6 @@ from rewinddb.storage.table_sizes import estimate_row_bytes
 
 log = logging.getLogger("rewinddb.backup")
 
-T = TypeVar("T")
 
 READ_PERCENT: Final = 40  # percentage of the progress that reading stands for
 INDEX_PERCENT: Final = 50  # and the indexes, if there are any
@@ -233,12 +232,12 @@ class RestoreRunner:
         )
         try:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
-            targets = await self._in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
+            targets = await self._ports.in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
             if in_place is not None and found.rewrite is not None:
                 row = await self._rewrite(in_place, row, found, warnings, targets, stored, receiver)
                 return _Attempt(row, found, found.rewrite.read, targets, source)
             tables, stored = None, stored.only(found.stored)
-            await self._in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
+            await self._ports.in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
             if row.keys is None:
                 _require_proved(found, [one for one in targets if find_table(catalog, one.name)])
             if writes_tables:
@@ -259,7 +258,7 @@ class RestoreRunner:
                 )
                 rows, size = await receiver.write(tables.write)
                 row = replace(row, rows=rows + remote.rows, bytes=size + remote.bytes)
-            row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
+            row = await self._ports.in_fiber(partial(self._with_stored, row, targets, stored))
             read = await receiver.result()
             notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None, stored.stays)
             row = _with_target(row, found, read, warnings)
@@ -271,7 +270,7 @@ class RestoreRunner:
                     *(row.warnings or ()),
                     *self._staged.warnings,
                     *(renaming_notices(catalog, targets, read.log_index) if row.keys is None else ()),
-                    *await self._in_fiber(partial(list[str], notices)),
+                    *await self._ports.in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
                 incomplete=[*(remote.incomplete or ()), *found.incomplete, *read.shortage] or UNSET,
@@ -300,7 +299,7 @@ class RestoreRunner:
             row = replace(_with_target(row, found, found.rewrite.read, warnings), rows=0, bytes=0, effects=UNSET)
         if not row.where:
             stored = stored.only([target.source.table_id for target in targets])
-            row = await self._in_fiber(partial(self._with_stored, row, targets, stored))
+            row = await self._ports.in_fiber(partial(self._with_stored, row, targets, stored))
         data, maybe_yield = self._data, self._ports.fibers.maybe_yield
         return await in_place.rewrite(
             row, found.rewrite, targets, receiver, lambda: stored.check(data.catalog.snapshot(), targets, maybe_yield)
@@ -329,7 +328,7 @@ class RestoreRunner:
         stored = StoredTables.usable_by(job.row, self._machine, self._is_damaged, ()).only([kept.table.table_id])
         stored.check(data.catalog, targets)
         row = replace(
-            await self._in_fiber(partial(self._with_stored, replace(job.row, rows=0, bytes=0), targets, stored)),
+            await self._ports.in_fiber(partial(self._with_stored, replace(job.row, rows=0, bytes=0), targets, stored)),
             log_index=kept.log_index - 1,
             moment=format_time(kept.time_ms),
             restored=[kept.name],
@@ -337,7 +336,7 @@ class RestoreRunner:
             phase=None,
         )
         if row.dry_run:
-            await self._in_fiber(partial(self._check_writable, targets))
+            await self._ports.in_fiber(partial(self._check_writable, targets))
             effects = [preview_replacement(data, targets[0], row.rows)]
             return replace(row, phase="planned", rows=0, bytes=0, lines=[], effects=effects)
         self._tables = tables = TableRestore(
@@ -352,8 +351,8 @@ class RestoreRunner:
             query=restore_origin(row, targets),
         )
         try:
-            await self._in_fiber(tables.write)
-            return await self._in_fiber(partial(tables.publish, row))
+            await self._ports.in_fiber(tables.write)
+            return await self._ports.in_fiber(partial(tables.publish, row))
         finally:
             self._tables = None
 
@@ -366,7 +365,7 @@ class RestoreRunner:
         source: HistorySource,
     ) -> RestoreJob:
         data, maybe_yield = self._data, self._ports.fibers.maybe_yield
-        await self._in_fiber(partial(self._check_writable, targets))
+        await self._ports.in_fiber(partial(self._check_writable, targets))
         each = paced(targets, maybe_yield)
         if (counts := read.foreign_rows) is not UNSET:
             previews = (preview_replacement(data, one, counts[one.source.table_id]) for one in each)
@@ -383,7 +382,7 @@ class RestoreRunner:
                 preview_table(data, one, reports.get(str(one.source.name)), visible.get(one.source.table_id))
                 for one in each
             )
-        effects = await self._in_fiber(partial(list[TablePreview], previews))
+        effects = await self._ports.in_fiber(partial(list[TablePreview], previews))
         return replace(row, effects=[*(row.effects or ()), *effects])
 
     def _check_writable(self, targets: Sequence[TableToRestore]) -> None:
@@ -401,13 +400,7 @@ class RestoreRunner:
         missing = [document.key for document in documents if document.row is None]
         row = replace(row, rows=len(rows), bytes=sum(len(text) for _, text in rows), not_there=missing)
         row = replace(row, incomplete=describe_missing_keys(str(target.name), len(missing)) or UNSET)
-        return await self._in_fiber(lambda: put_documents(self._data, target, rows, query, job, row))
-
-    async def _in_fiber(self, work: Callable[[], T]) -> T:
-        try:
-            return await self._ports.fibers.run_task(work)
-        except ReqlError as error:
-            raise RewindError(error.message) from error
+        return await self._ports.in_fiber(lambda: put_documents(self._data, target, rows, query, job, row))
 
     # -- crash cleanup
 

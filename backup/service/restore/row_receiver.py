@@ -58,6 +58,12 @@ class RestorePorts:
     history: HistoryReader
     in_thread: Callable[..., Deferred[Any]]
 
+    async def in_fiber(self, work: Callable[[], T]) -> T:
+        try:
+            return await self.fibers.run_task(work)
+        except ReqlError as error:
+            raise RewindError(error.message) from error
+
 
 class RowReceiver(Generic[ResultT]):
     """Runs one worker process and receives its rows.
@@ -121,10 +127,7 @@ class RowReceiver(Generic[ResultT]):
     async def write(self, work: Callable[[], T]) -> T:
         """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises WorkerFailed or RewindError."""
         self._is_writing = True
-        try:
-            return await self._ports.fibers.run_task(work)
-        except ReqlError as error:
-            raise RewindError(error.message) from error
+        return await self._ports.in_fiber(work)
 
     def next_chunk(self) -> ReceivedChunk | None:
         """`ChunkQueue.next_chunk`, but raises DiskFull if writing the rows would cost history."""

@@ -437,34 +437,23 @@ def put_documents(
     """
     data.catalog_lock.acquire()  # a rename rewrites the table's provenance too
     try:
-        return _put_documents(data, target, rows, query, job, row)
+        table = find_table(data.catalog, target.name)
+        if table is None:
+            raise BadSetting(
+                f"Table {target.name} does not exist, so documents cannot be restored into it.",
+                "Restore the whole table, or name another one with `as`.",
+            )
+        if table.primary_key != target.source.definition.primary_key:
+            raise BadSetting(
+                f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
+                f"`{target.source.definition.primary_key}`."
+            )
+        refuse_exposure(data.catalog, table_copy(target, table.database, table.uuid))
+        batch = data.previewing(table.table_id) if row.dry_run else data.writing(table.table_id, query)
+        fill_batch(batch, rows, {key for key, _ in rows if data.get_pending(table.table_id, key) is None})
+        if rows:
+            provenance = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
+            batch.commit(job=lambda catalog: [*provenance, *job.finish(row, catalog)])
+        return row
     finally:
         data.catalog_lock.release()
-
-
-def _put_documents(
-    data: PipelinedData,
-    target: TableToRestore,
-    rows: Sequence[tuple[bytes, bytes]],
-    query: WritingQuery,
-    job: Job[RestoreJob],
-    row: RestoreJob,
-) -> RestoreJob:
-    table = find_table(data.catalog, target.name)
-    if table is None:
-        raise BadSetting(
-            f"Table {target.name} does not exist, so documents cannot be restored into it.",
-            "Restore the whole table, or name another one with `as`.",
-        )
-    if table.primary_key != target.source.definition.primary_key:
-        raise BadSetting(
-            f"The primary key of {target.name} is `{table.primary_key}`; at the recovery target it was "
-            f"`{target.source.definition.primary_key}`."
-        )
-    refuse_exposure(data.catalog, table_copy(target, table.database, table.uuid))
-    batch = data.previewing(table.table_id) if row.dry_run else data.writing(table.table_id, query)
-    fill_batch(batch, rows, {key for key, _ in rows if data.get_pending(table.table_id, key) is None})
-    if rows:
-        provenance = restored_rows_effects(data.catalog, row, target, table, data.applied_index, dict(rows))
-        batch.commit(job=lambda catalog: [*provenance, *job.finish(row, catalog)])
-    return row
