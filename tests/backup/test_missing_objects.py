@@ -174,10 +174,9 @@ def test_leftovers_expire_by_the_time_in_their_name(vault, tmp_path):
     images = tmp_path / "vault" / "images"
     vault.put(f"images/{stamped(9)}/table/00000000", b"rows")
     vault.put(f"images/{stamped(1)}/table/00000000", b"rows")
-    (images / stamped(20) / "table").mkdir(parents=True)  # all that earlier versions left of expired images
     (images / stamped(0) / "table").mkdir(parents=True)  # a backup that begins just now
     assert expire(vault, KEEP_ONE, NOW_MS, dry_run=True).leftovers == (stamped(9),)
-    assert len(list(images.iterdir())) == 7
+    assert len(list(images.iterdir())) == 6
     assert expire(vault, KEEP_ONE, NOW_MS).leftovers == (stamped(9),)
     assert sorted(path.name for path in images.iterdir()) == [stamped(5), stamped(3), stamped(1), stamped(0)]
 

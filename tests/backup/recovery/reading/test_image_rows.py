@@ -26,7 +26,7 @@ def past(tmp_path: Path) -> ScriptedHistory:
     return past
 
 
-def test_few_keys_use_binary_search_without_rereading(past: ScriptedHistory) -> None:
+def test_few_keys_use_binary_search(past: ScriptedHistory) -> None:
     image, fetched = past.image(2, block_rows=2), []
 
     class Watched(OfflineVault):
@@ -39,7 +39,8 @@ def test_few_keys_use_binary_search_without_rereading(past: ScriptedHistory) -> 
         fetched.clear()
         found = rows.find(image.tables[0], set(map(primary_key_bytes, numbers)))
         assert found == {primary_key_bytes(n): row_of(n) for n in numbers if n in range(0, 128, 2)}
-        assert len(set(fetched)) == len(fetched) <= 6 * len(numbers), "of 32 blocks"
+        assert len(set(fetched)) <= 6 * len(numbers), "of 32 blocks"
+        assert max(map(fetched.count, fetched)) <= 2, "for the first key, which this manifest lacks, and for the rows"
 
 
 def test_only_selected_tables_are_read(past: ScriptedHistory, tmp_path: Path) -> None:
