@@ -6,6 +6,7 @@ import heapq
 from contextlib import suppress
 from typing import Final
 
+from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 
 NEWEST_FILES: Final = 16  # more than the flushes and compactions write at once
@@ -18,3 +19,8 @@ def engine_activity(engine: RocksEngine) -> object:
         files = heapq.nlargest(NEWEST_FILES, engine.directory.glob("*.sst"), key=lambda file: file.name.zfill(20))
         sizes = {file.name: file.stat().st_size for file in files}
     return sizes, engine.prefetcher.threads.wake_count
+
+
+def is_compacting(machine: Machine) -> bool:
+    engine = machine.engine
+    return isinstance(engine, RocksEngine) and engine.sizes()["running_compactions"] > 0

@@ -65,6 +65,7 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.queue import Job, JobQueue, Work
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
+from rewinddb.storage.engine_activity import is_compacting
 
 LIST_RETRY_S: Final = 10.0
 MISSING_RETRY_S: Final = 60.0
@@ -163,6 +164,7 @@ class BackupService:
             stall_s=context.stall_s,
             history=self.history,
             in_thread=context.in_thread,
+            is_compacting=lambda: is_compacting(server.machine),
         )
         self.restores = RestoreRunner(ports, self.documents, server.machine, lambda: self._checkpoints.is_frozen)
         self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)

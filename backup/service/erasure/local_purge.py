@@ -237,11 +237,6 @@ def required_bytes(machine: Machine, planned: Collection[int]) -> int:
     return rewrite_bytes(engine.files(), affected_ranges(machine.catalog, planned)) + engine.sizes()["memtable_bytes"]
 
 
-def is_compacting(machine: Machine) -> bool:
-    engine = machine.engine
-    return isinstance(engine, RocksEngine) and engine.sizes()["running_compactions"] > 0
-
-
 def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tuple[bytes, bytes]]:
     """Returns all key ranges but those of the existing tables in which nothing was erased, and of their indexes.
 

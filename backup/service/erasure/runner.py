@@ -22,7 +22,7 @@ from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure import remains
 from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
-from rewinddb.backup.service.erasure.local_purge import is_compacting, required_bytes
+from rewinddb.backup.service.erasure.local_purge import required_bytes
 from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
 from rewinddb.backup.service.erasure.past_tables import PastTables
 from rewinddb.backup.service.erasure.purge_runner import PurgeRunner
@@ -47,6 +47,7 @@ from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.storage.engine_activity import is_compacting
 from rewinddb.storage.wiping import COMPACTION_WAIT_S, DELETION_S
 
 BACKUP_WEIGHT: Final = 2  # the time of a purge's full backup, relative to that of rewriting the storage files

@@ -39,6 +39,7 @@ from rewinddb.storage.compactions import Compactions
 POSTPONE_AFTER_S: Final = 2.0
 STALL_CHECK_S: Final = 1.0
 ROOM_WAIT_S: Final = 10.0
+COMPACTION_WAIT_S: Final = 300.0  # on a busy machine, compactions get a tenth of a core or less
 ROOM_POLL_S: Final = 0.2
 
 T = TypeVar("T")
@@ -57,6 +58,7 @@ class RestorePorts:
     stall_s: float
     history: HistoryReader
     in_thread: Callable[..., Deferred[Any]]
+    is_compacting: Callable[[], bool]
 
     async def in_fiber(self, work: Callable[[], T]) -> T:
         try:
@@ -139,13 +141,15 @@ class RowReceiver(Generic[ResultT]):
     def _wait_for_room(self, chunk: ReceivedChunk) -> None:
         """A compaction takes space until it has ended, so only a shortage that lasts fails the job."""
         ports, size = self._ports, len(chunk.packed) or chunk.row_bytes
-        until_s = ports.launcher.seconds() + ROOM_WAIT_S
+        began_s = compacted_s = ports.launcher.seconds()
         while True:
             try:
                 self._space.take(size, is_packed=bool(chunk.packed))
                 break
             except DiskFull:
-                if ports.launcher.seconds() >= until_s:
+                now_s = ports.launcher.seconds()
+                compacted_s = now_s if ports.is_compacting() else compacted_s
+                if now_s >= min(compacted_s + ROOM_WAIT_S, began_s + COMPACTION_WAIT_S):
                     raise
             ports.compactions.resume()
             self._job.check_cancelled()

@@ -110,6 +110,7 @@ class Server:
             stall_s=60.0,
             history=history,
             in_thread=self.in_thread,
+            is_compacting=bool,
         )
         self.runner = RestoreRunner(ports, records, self, is_damaged=lambda: False)
 

@@ -12,9 +12,11 @@ from twisted.internet.task import Clock
 
 from rewinddb.backup.recovery.queries.restore_jobs import ReadTables, TablesFound
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, chunk_file
+from rewinddb.backup.service.restore import row_receiver
+from rewinddb.backup.service.restore.job_space import JobSpace
 from rewinddb.backup.service.restore.row_receiver import STALL_CHECK_S, ChunkQueue, RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import ReceivedChunk
-from rewinddb.model.errors import RewindError
+from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.queue import Job
@@ -90,11 +92,11 @@ def test_waiting_fiber_is_woken_by_chunk(tmp_path: Path) -> None:
 class Reading:
     """A receiver with a fake worker."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, **others) -> None:
         self.clock, self.done, self.last_output_s = Clock(), Deferred(), 0.0
-        self.job = Job(SimpleNamespace(id="r"), None, 0.0)
+        self.job = Job(SimpleNamespace(id="r", dry_run=False), None, 0.0)
         launcher = SimpleNamespace(seconds=self.clock.seconds, call_later=self.clock.callLater)
-        unused = dict.fromkeys(("data", "fibers", "compactions", "sleeper", "in_thread"))
+        unused = dict.fromkeys(("data", "fibers", "compactions", "sleeper", "in_thread", "is_compacting")) | others
         ports = RestorePorts(launcher=launcher, history=self, stall_s=60.0, **unused)
         self.reader = RowReceiver(ports, self.job, folder, on_progress=print)
         self.found = outcomes(self.reader.start(ReadTables(to="latest"), TablesFound))
@@ -137,3 +139,19 @@ def test_every_worker_exit_releases_all_waiters(tmp_path, has_sent, end, result,
     assert outcomes(reading.reader.result()) == [result] and outcomes(reading.reader.close()) == [None]
     reading.clock.advance(STALL_CHECK_S)
     assert (reading.job.on_cancel, reading.clock.getDelayedCalls()) == (None, [])
+
+
+@pytest.mark.parametrize(("compacting_s", "failed_s"), [(0, 10), (60, 70), (1000, 300)])
+def test_lack_of_room_fails_the_job_only_once_compactions_have_ended(tmp_path, monkeypatch, compacting_s, failed_s):
+    def take(space, size, is_packed):
+        raise DiskFull("no room")
+
+    monkeypatch.setattr(JobSpace, "take", take)
+    monkeypatch.setattr(row_receiver, "pause", lambda fibers, seconds: it.clock.advance(1))
+    it = Reading(
+        tmp_path, compactions=SimpleNamespace(resume=bool), is_compacting=lambda: it.clock.seconds() <= compacting_s
+    )
+    it.send(put(tmp_path, 0))
+    with pytest.raises(DiskFull):
+        it.reader.next_chunk()
+    assert it.clock.seconds() == failed_s
