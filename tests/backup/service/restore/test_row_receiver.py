@@ -151,6 +151,7 @@ def test_lack_of_room_fails_the_job_only_once_compactions_have_ended(tmp_path, m
     it = Reading(
         tmp_path, compactions=SimpleNamespace(resume=bool), is_compacting=lambda: it.clock.seconds() <= compacting_s
     )
+    monkeypatch.setattr(it.job, "check_cancelled", lambda: None)  # this job has no queue
     it.send(put(tmp_path, 0))
     with pytest.raises(DiskFull):
         it.reader.next_chunk()
