@@ -121,7 +121,7 @@ def main(megabytes: tuple[int, ...], rounds: int) -> None:
                     source.stop()
                 conversions.append(convert(Path(name) / "old", rows))
         (ours, peak_bytes), theirs = min(conversions), min(pipes)
-        ratios = f"{ours.wall_s / theirs.wall_s:.2f}", f"{ours.cpu_s / theirs.cpu_s:.2f}"
+        ratios = f"{theirs.wall_s / ours.wall_s:.2f}", f"{theirs.cpu_s / ours.cpu_s:.2f}"
         print_row(str(size), str(ours), str(theirs), *ratios, str(peak_bytes // MB))
 
 

@@ -144,7 +144,7 @@ def main(rows: int, seconds: float, rounds: int, baseline: str | None) -> None:
         print_header(("workload",), ("CPU µs", "per s"), clusters)
         for workload in WORKLOADS:
             measures = {name: partial(_measure, workload, data, seconds, servers) for name, servers in clusters.items()}
-            print_comparison((workload.label,), in_turns(measures, rounds))
+            print_comparison((workload.label,), in_turns(measures, rounds), is_cost=True)
         if any(members_of(deployment).endpoints != clusters[name].endpoints for name, deployment in ours.items()):
             raise click.ClickException("The leader changed during the run, so its rows and a follower's are mixed up.")
     shares = " and ".join(f"{percent:.1f} % of a core for {name}" for name, (percent,) in idle.items())

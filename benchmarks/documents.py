@@ -1,7 +1,7 @@
 """CPU time of queries on large and nested documents: python -m benchmarks.documents [--only TEXT].
 
 RethinkDB takes part if the environment variable RETHINKDB names its binary, and both servers must then return equal
-results. One client sends the queries, and writes are durable. The rate is RethinkDB's CPU time divided by RewindDB's.
+results. One client sends the queries, and writes are durable. The ratio is RethinkDB's CPU time divided by RewindDB's.
 """
 
 from __future__ import annotations
@@ -123,7 +123,7 @@ def main(rounds: int, only: str) -> None:
         for server in servers.values():
             fill(server)
         drivers = {name: stack.enter_context(closing(app_user.driver(one.port))) for name, one in servers.items()}
-        print_columns("query", *(f"CPU ms: {name}" for name in servers), *(["rate"] if RETHINKDB in servers else []))
+        print_columns("query", *(f"CPU ms: {name}" for name in servers), *(["ratio"] if RETHINKDB in servers else []))
         for title, make in QUERIES.items():
             if only not in title:
                 continue
@@ -132,8 +132,8 @@ def main(rounds: int, only: str) -> None:
                 raise click.ClickException(f"The results of {title!r} differ.")
             measures = {name: partial(cpu_ms, one, drivers[name], make, count(1)) for name, one in servers.items()}
             costs = {name: cost for name, [cost] in in_turns(measures, rounds).items()}
-            rate = [f"{costs[RETHINKDB] / costs[REWINDDB]:.2f}"] if RETHINKDB in costs else []
-            print_row(title, *costs.values(), *rate)
+            ratio = [f"{costs[RETHINKDB] / costs[REWINDDB]:.2f}"] if RETHINKDB in costs else []
+            print_row(title, *costs.values(), *ratio)
 
 
 if __name__ == "__main__":

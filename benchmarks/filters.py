@@ -299,7 +299,7 @@ def rows_read(server: Endpoint, query: Any) -> int:
 
 
 def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) -> list[str | float]:
-    """Returns the time, its ratio to that of the reference, the rows that both read, and RethinkDB's time.
+    """Returns the time, the reference's time divided by it, the rows that both read, and RethinkDB's time.
 
     Its scans get only one round.
     """
@@ -307,7 +307,7 @@ def measure(case: Case, servers: list[Endpoint], seconds: float, rounds: int) ->
     measures = {name: partial(median_ms, servers[0], queries, seconds) for name, queries in sides.items()}
     [planned_ms], [reference_ms] = in_turns(measures, rounds).values()
     rows = " / ".join(f"{rows_read(servers[0], queries[0]):,}" for queries in sides.values())
-    cells: list[str | float] = [planned_ms, f"{planned_ms / reference_ms:.1f}", rows]
+    cells: list[str | float] = [planned_ms, f"{reference_ms / planned_ms:.2f}", rows]
     cells += ["" if case.skips_rethinkdb else median_ms(other, case.filters, seconds)[0] for other in servers[1:]]
     return cells
 

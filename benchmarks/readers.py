@@ -82,14 +82,14 @@ def _measure(run: Callable[[Target], Result], target: Target) -> tuple[float, fl
 def main(readers: int, rows: int, seconds: float, rounds: int, only: Sequence[str]) -> None:
     workloads = RATES | LATENCIES
     with both_servers(readers, rows, seconds) as targets:
-        print_columns("workload", "alone", "with readers", "ratio", "ceiling", "ratio of CPU time")
+        print_columns("workload", "alone", "with readers", "ratio", "ceiling", "CPU time, with ÷ without")
         for label in only or workloads:
             measures = {name: partial(_measure, workloads[label], target) for name, target in targets.items()}
             (alone, _, alone_ms, alone_s), (rate, saturated, p99_ms, cpu_s) = in_turns(measures, rounds).values()
             if label in RATES:
                 print_row(label, alone, rate, rate / alone, saturated / alone, cpu_s / alone_s)
             else:
-                print_row(label, alone_ms, p99_ms, p99_ms / alone_ms, "", "")
+                print_row(label, alone_ms, p99_ms, alone_ms / p99_ms, "", "")
 
 
 if __name__ == "__main__":

@@ -135,7 +135,7 @@ def chat(counts: Sequence[int], seconds: float, writes: float, reconnections: fl
         columns += [f"{users:,} users: {names[0]}", *names[1:], "ratio"]
         for label, ours in results[REWINDDB].items():
             theirs = results.get(RETHINKDB, {}).get(label)
-            ratio = f"{ours / theirs:.2f}" if theirs else ""
+            ratio = f"{theirs / ours:.2f}" if ours and theirs else ""
             rows.setdefault(label, []).extend([*(results[name][label] for name in names), ratio])
     print_columns(*columns)
     for label, cells in rows.items():

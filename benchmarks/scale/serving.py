@@ -81,9 +81,10 @@ def print_header(labels: Sequence[str], figures: Sequence[str], names: Collectio
     print_columns(*columns)
 
 
-def print_comparison(labels: Sequence[str], results: Mapping[str, Sequence[float]]) -> None:
-    """Prints a row with each figure of each server, and the ratio of their first figures."""
+def print_comparison(labels: Sequence[str], results: Mapping[str, Sequence[float]], *, is_cost: bool = False) -> None:
+    """Prints a row with each figure of each server, and the ratio of their first figures, which are rates or costs."""
     cells: list[str | float] = [value for figure in zip(*results.values(), strict=True) for value in figure]
     if RETHINKDB in results:
-        cells.insert(len(results), f"{results[REWINDDB][0] / results[RETHINKDB][0]:.2f}")
+        ours, theirs = results[REWINDDB][0], results[RETHINKDB][0]
+        cells.insert(len(results), f"{theirs / ours if is_cost else ours / theirs:.2f}")
     print_row(*labels, *cells)
