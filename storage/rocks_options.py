@@ -49,6 +49,7 @@ class RocksSettings:
     background_jobs: int = 2
     compression: str = "lz4"  # or zstd, used for the bottommost level, which holds nearly all data
     compacts: bool = True  # False for a copy that is soon replaced by a newer one
+    level0_files: int = 4  # how many start a compaction
     is_main: bool = False  # the server's main engine, which may keep more files open
     room_bytes: Callable[[], int] | None = None  # the disk space that compactions may use now; None for any
 
@@ -160,6 +161,7 @@ def database_options(settings: RocksSettings, cache: Cache | None = None) -> Opt
     options.set_memtable_whole_key_filtering(True)
     options.set_max_background_jobs(settings.background_jobs)
     options.set_disable_auto_compactions(not settings.compacts or settings.room_bytes is not None)
+    options.set_level_zero_file_num_compaction_trigger(settings.level0_files)
     options.set_level_zero_slowdown_writes_trigger(SLOWDOWN_FILES)
     options.set_level_zero_stop_writes_trigger(50)
     options.set_max_open_files(max_engine_files(settings.is_main))

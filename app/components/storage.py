@@ -59,6 +59,10 @@ class Storage:
             listeners = listeners._replace(before_catalog=self._audit.before_change)
 
         self.rocks = rocks_settings(directory, cache_bytes, settings.storage.compression)
+        if is_branch:
+            # Creating a branch flushes, which may make a compaction due. Without a higher threshold, the branch would
+            # repeat the server's compaction at once, and replace the files that they share with its own.
+            self.rocks = replace(self.rocks, level0_files=2 * self.rocks.level0_files)
         kept, segment_bytes = CheckpointDirectory(directory), settings.log.segment_bytes
         opening = partial(
             open_log, directory, segment_bytes=segment_bytes, loop=loop, older=kept, on_unreadable=suspect_log

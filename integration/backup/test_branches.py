@@ -449,6 +449,20 @@ def test_new_branch_lists_itself_as_a_member(serve):
         assert SYSTEM.table("members").count().run(inside) == 1
 
 
+def test_new_branch_does_not_rewrite_the_files_that_it_shares(serve):
+    """Each creation adds a storage file, and the server compacts when it has four."""
+    server = serve()
+    conn = server.connect()
+    r.table_create("t").run(conn)
+    for number in range(5):
+        r.table("t").insert({"id": number}).run(conn)
+        made = make(conn, f"b{number}")
+        shared = set((server.data_dir / "branches" / made["name"]).glob("**/rows/*.sst"))
+        with enter(made) as inside:
+            assert r.table("t").count().run(inside) == number + 1
+        assert shared and all(file.exists() for file in shared)
+
+
 def test_branch_on_follower_has_newest_data(tmp_path):
     cluster = Cluster(tmp_path)
     try:
