@@ -19,8 +19,9 @@ MAX_EXACT_INTEGER: Final = 1 << 53
 STRINGS_FLAG: Final = "--big-numbers-as-strings"
 SAMPLE_ROWS: Final = 100
 STRING: Final = "STRING"
-_ZERO_DIGITS: Final = bytes.maketrans(b"123456789", b"0" * 9)
-_LONG_NUMBER: Final = b"0" * len(str(MAX_EXACT_INTEGER))
+# Digits become "0", and what can precede an integer ":". So `[-12` is "::00", unlike the digits of `0.12` or "a12".
+_NUMBER_CLASSES: Final = bytes.maketrans(b"123456789[,- \t\r\n", b"000000000:::::::")
+_LONG_NUMBER: Final = b":" + b"0" * len(str(MAX_EXACT_INTEGER))
 _MONGODB_MARKS: Final = (b'"$oid"', b'"$date"', b'"$number')
 _TYPE_NAMES: Final = {str: STRING, int: "NUMBER", float: "NUMBER", bool: "BOOL", list: "ARRAY", type(None): "NULL"}
 
@@ -105,7 +106,7 @@ class JsonValues:
 
     def _needs_decoding(self, text: bytes) -> bool:
         has_marks = not self._is_exported and b"$" in text and any(mark in text for mark in _MONGODB_MARKS)
-        return has_marks or _LONG_NUMBER in text.translate(_ZERO_DIGITS)
+        return has_marks or text.translate(_NUMBER_CLASSES).rfind(_LONG_NUMBER) >= 0
 
     def _convert_row(self, row: bytes) -> bytes:
         try:
