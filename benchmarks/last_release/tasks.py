@@ -74,6 +74,7 @@ def _traffic(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tas
     yield "gets", [ORDERS.get(key).run(conn) for key in keys]
     yield "updates with many texts", [ORDERS.get(key).update(_optional(rng)).run(conn) for key in keys]
     yield "scan of an index", ORDERS.order_by(index="coupon").sum("total").run(conn)
+    yield "`eq_join` and `zip`", ORDERS.eq_join("id", ORDERS).zip().sum("total").run(conn)
     yield "descending scan", ORDERS.order_by(index=r.desc("id")).sum("total").run(conn)
     yield "sort", ORDERS.order_by("note").pluck("id").nth(-1).run(conn, array_limit=1 << 30)
 
@@ -91,6 +92,8 @@ def _documents(server: MeasuredServer, rng: random.Random) -> Tasks:
         "paths in large rows": ordered.map(lambda row: [row["lines"][3], row["gift"].default(None)]),
         "`merge` and `without`": ordered.merge(lambda row: {"next": row["team"] + 1}).without("tags"),
         "join with many matches": ordered.limit(20).eq_join("team", table, index="team").zip().sum("id"),
+        "tests and slices of large rows": ordered.map(lambda row: [row.has_fields("gift"), row["lines"].slice(2, 4)]),
+        "existence of large rows": r.range(2 * DOCUMENTS).map(lambda key: table.get(key).ne(None)),
         "`to_json_string`": one["lines"].map(lambda line: line["cents"] / 7).to_json_string(),
         "set terms": ordered.map(lambda row: row["lines"]["units"].set_difference([1]).contains(2)),
         "`match` and `upcase`": ordered.map(lambda row: row["lines"][0]["label"].upcase().match(r"\pL{2,40}")),
@@ -123,6 +126,10 @@ def _accident(server: MeasuredServer, keys: list[str]) -> Tasks:
     yield _digest(server)
     yield "`restore --replace`", _counts(command("restore", "--to", before, "-i", NAME, "--replace"))
     yield _digest(server)
+    intact = server.now()
+    ORDERS.get_all(*keys).update({"status": "spoiled"}).run(conn)
+    yield "`restore --replace` of a few rows", command("restore", "--to", intact, "-i", NAME, "--replace")["state"]
+    yield _digest(server)
     unchanged = "restore", "--to", server.now(), "-i", "test.documents", "--replace"
     yield "`restore --replace` of an unchanged table", _counts(command(*unchanged))["state"]
     yield _digest(server, r.table("documents"))
@@ -150,6 +157,11 @@ def _copies(server: MeasuredServer, keys: list[str]) -> Tasks:
     archive = str(server.process.data_dir.with_name("dump.tar.gz"))
     yield "`dump`", _counts(command("dump", "-e", NAME, "-f", archive))
     yield "`restore FILE --force`", _counts(command("restore", archive, "--force"))
+    folder = server.process.data_dir.with_name("export")
+    command("export", "-e", NAME, "-d", str(folder))
+    yield "`import`", _counts(command("import", "-f", str(folder / "test/orders.json"), "--table", "test.imported"))
+    yield _digest(server, r.table("imported"))
+    yield "deletion of every row", r.table("imported").delete().run(conn)
 
 
 def _deletions(server: MeasuredServer, keys: list[str]) -> Tasks:
