@@ -451,8 +451,9 @@ class EqJoin(Stream):
             found = [[] if text is None else [text] for text in source.get_many(env, keys)]
         else:
             found = [_all_texts(env, source.get_all(env, table, [key], self._index)) for key in keys]
-        if self.is_plain:  # one search of the joined texts is four times as fast as one per text
-            self.is_plain = LITERAL_PREFIX not in b"".join(chain.from_iterable(found))
+        if self.is_plain:
+            # One search of the joined texts is four times as fast as one per text, and `rfind` twice as fast as `in`.
+            self.is_plain = b"".join(chain.from_iterable(found)).rfind(LITERAL_PREFIX) < 0
         return found
 
     def zipped(self, env: Env, rows: Rows) -> Rows:
