@@ -33,7 +33,6 @@ from rewinddb.reql.syntax.registry import has_trait
 from rewinddb.reql.syntax.traits import NAMES_FIELDS
 
 NO_FIELDS: Final[Fields] = frozenset()
-TESTING_TERMS: Final = (int(Term.BRANCH), int(Term.NOT), int(Term.EQ), int(Term.NE))
 _ROW: Final = (int(Term.VAR), int(Term.IMPLICIT_VAR))
 _FIELD_ACCESS: Final = (int(Term.BRACKET), int(Term.GET_FIELD))
 _ELEMENT_ACCESS: Final = (int(Term.BRACKET), int(Term.NTH))

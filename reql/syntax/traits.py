@@ -34,6 +34,7 @@ PASSES_CHANGES: Final = next(_bits)  # its effect on a feed's rows depends only 
 
 # Arguments.
 NAMES_FIELDS: Final = next(_bits)  # reads only the named fields of its first argument
+TESTS_FOR_NULL: Final = next(_bits)  # may ask only whether its first argument is null or false
 RETURNS_PARTS: Final = next(_bits)  # returns unmodified parts of its first argument
 TAKES_OBJECT: Final = next(_bits)  # as its first argument, or a sequence of them
 ENDS_WITH_NAME: Final = next(_bits)  # a string as the last argument is a name, not data

@@ -65,6 +65,7 @@ from rewinddb.reql.syntax.traits import (
     SIZE_OF_ALL,
     SORTS_BY_FIELD,
     TAKES_GROUPED_DATA,
+    TESTS_FOR_NULL,
 )
 
 
@@ -330,7 +331,7 @@ def spread_args(env: Env, nodes: list[Node], path: Path, id: Term) -> list[Node]
     return out
 
 
-@special(Term.BRANCH, "branch", "3..*", traits=INLINABLE | SIZE_OF_ALL, lifts=ALL)
+@special(Term.BRANCH, "branch", "3..*", traits=INLINABLE | SIZE_OF_ALL | TESTS_FOR_NULL, lifts=ALL)
 def branch(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     nodes = _compile_arguments(compiler, raw, path, Term.BRANCH)
     producer_slot = compiler.new_slot()

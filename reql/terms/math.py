@@ -33,12 +33,20 @@ from rewinddb.reql.syntax.traits import (
     SIZE_OF_ALL,
     SIZE_SCALAR,
     SIZE_UNKNOWN,
+    TESTS_FOR_NULL,
 )
 
 # ---- comparison and logic --------------------------------------------------------------------------------------
 
 
-@term(Term.NOT, "not", "1", takes=(as_bool,), traits=NEVER_FAILS | CHEAP | INLINABLE | SIZE_SCALAR, result_kind="bool")
+@term(
+    Term.NOT,
+    "not",
+    "1",
+    takes=(as_bool,),
+    traits=NEVER_FAILS | CHEAP | INLINABLE | SIZE_SCALAR | TESTS_FOR_NULL,
+    result_kind="bool",
+)
 def not_(env: Env, value: bool) -> bool:
     return not value
 
@@ -111,7 +119,11 @@ def _chain_runner(
 
 
 def _comparison(
-    id: Term, holds: Callable[[Any, Any, MaybeYield], bool], fast: Callable[[Any, Any], Any], inverted: bool = False
+    id: Term,
+    holds: Callable[[Any, Any, MaybeYield], bool],
+    fast: Callable[[Any, Any], Any],
+    traits: int = 0,
+    inverted: bool = False,
 ) -> None:
     """Declares a short-circuiting term that is true if `holds` is true for each adjacent pair."""
 
@@ -122,11 +134,11 @@ def _comparison(
             left = right
         return not inverted
 
-    _chain(id, "2..*", loop, frozenset((int, float, str)), fast, NEVER_FAILS | SIZE_SCALAR)
+    _chain(id, "2..*", loop, frozenset((int, float, str)), fast, traits | NEVER_FAILS | SIZE_SCALAR)
 
 
-_comparison(Term.EQ, order.equal, operator.eq)
-_comparison(Term.NE, order.equal, operator.ne, inverted=True)
+_comparison(Term.EQ, order.equal, operator.eq, TESTS_FOR_NULL)
+_comparison(Term.NE, order.equal, operator.ne, TESTS_FOR_NULL, inverted=True)
 _comparison(Term.LT, lambda left, right, pace: order.compare(left, right, pace) < 0, operator.lt)
 _comparison(Term.LE, lambda left, right, pace: order.compare(left, right, pace) <= 0, operator.le)
 _comparison(Term.GT, lambda left, right, pace: order.compare(left, right, pace) > 0, operator.gt)

@@ -17,7 +17,7 @@ from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB
-from rewinddb.reql.runtime.read_paths import TESTING_TERMS, path_after
+from rewinddb.reql.runtime.read_paths import path_after
 from rewinddb.reql.runtime.values import (
     Db,
     Selection,
@@ -40,6 +40,7 @@ from rewinddb.reql.syntax.registry import (
     TermSpec,
     fail,
     fail_non_existence,
+    has_trait,
     special,
     term,
     unevaluated,
@@ -54,6 +55,7 @@ from rewinddb.reql.syntax.traits import (
     PASSES_CHANGES,
     RETURNS_OBJECT,
     RETURNS_ROWS,
+    TESTS_FOR_NULL,
 )
 from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
 from rewinddb.reql.terms.layouts import check_name
@@ -222,7 +224,7 @@ def _compile_get(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             return SingleSelection(found.table, found.key, b"{}", _FROM_GET) if is_tested else found
         return found
 
-    if compiler.parent_term in TESTING_TERMS:
+    if compiler.parent_term is not None and has_trait(compiler.parent_term, TESTS_FOR_NULL):
         node.run = node.plan = run
     return node
 
