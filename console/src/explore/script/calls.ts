@@ -9,6 +9,8 @@ import {
   evaluate,
   evaluateLink,
   evaluateOrPending,
+  isOptional,
+  isSkipped,
   items,
   keyOf,
   property,
@@ -188,8 +190,6 @@ function* runQuery(context: Context, node: Call, term: Term, scope: Scope): Step
 
 export function* call(context: Context, node: Call, scope: Scope): Steps {
   const { callee } = node;
-  const isSkipped = (link: { optional?: boolean | null }, value: unknown): boolean =>
-    value === SKIPPED || Boolean(link.optional && (value === null || value === undefined));
   let self: unknown, called: unknown;
   if (callee.type === 'MemberExpression' || callee.type === 'OptionalMemberExpression') {
     const of = (self = yield* evaluateLink(context, callee.object, scope));
@@ -205,7 +205,7 @@ export function* call(context: Context, node: Call, scope: Scope): Steps {
     else if (isTerm(of) && key === 'run') return yield* runQuery(context, node, of, scope);
     else {
       const method = (called = property(context, callee, of, key));
-      if (typeof method !== 'function' && !node.optional) throw errorAt(callee, `\`${key}\` is not a function.`);
+      if (typeof method !== 'function' && !isOptional(node)) throw errorAt(callee, `\`${key}\` is not a function.`);
       if (isTerm(of) || of === context.r) {
         const args = yield* reqlArguments(context, node.arguments, scope);
         return at(callee.property, () => (method as Callable)(...args));

@@ -14,6 +14,12 @@ import { at, errorAt } from './source';
 /** The value of the rest of a chain whose `?.` has met null. */
 export const SKIPPED = Symbol('skipped');
 
+/** Whether a link of a chain is written with `?.`. */
+export const isOptional = (link: js.Node): boolean => 'optional' in link && link.optional === true;
+
+export const isSkipped = (link: js.Node, value: unknown): boolean =>
+  value === SKIPPED || (isOptional(link) && (value === null || value === undefined));
+
 export function* evaluate(context: Context, node: js.Node, scope: Scope): Steps {
   return refusePending(node, yield* evaluateOrPending(context, node, scope));
 }
@@ -227,7 +233,7 @@ export function* evaluateLink(context: Context, node: js.Node, scope: Scope): St
     case 'MemberExpression':
     case 'OptionalMemberExpression': {
       const of = yield* evaluateLink(context, node.object, scope);
-      if (of === SKIPPED || (node.optional && (of === null || of === undefined))) return SKIPPED;
+      if (isSkipped(node, of)) return SKIPPED;
       const key = yield* keyOf(context, node, scope);
       if (isTerm(of) && !node.computed)
         throw errorAt(
