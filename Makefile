@@ -1,7 +1,6 @@
 # What a newcomer types. Everything runs inside .venv, which the first target makes.
-# The fastest of the machine's Pythons, whose builds differ by a quarter; looked for once, and only if it is needed.
-PYTHON ?= $(eval PYTHON := $(shell for p in python3 python3.11 python3.12 python3.13 python3.14; do \
-	$$p benchmarks/interpreter.py --fastest 2>/dev/null && break; done))$(PYTHON)
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= python$(PYTHON_VERSION)
 VENV := .venv
 BIN := $(VENV)/bin
 # As variables, the constraints also reach the environments in which pip builds packages.
@@ -26,8 +25,6 @@ FOLDERS := app backup branches cli conf consensus dump migration model operating
 demo: $(VENV)/.compiled  ## restores a dropped table and undoes a wrong update, on a temporary server
 	$(BIN)/python -m rewinddb.cli.demo
 
-# Not the fastest Python, which may be in a home directory that a service cannot read.
-install: PYTHON = python3
 install: EXTRAS = s3
 install: | $(VENV)/bin/python  ## installs a copy with the tested libraries: VENV=DIRECTORY, optionally EXTRAS=s3,sftp
 	@test "$(origin VENV)" = "command line" || { echo "Name the environment: make install VENV=DIRECTORY"; exit 2; }
@@ -63,7 +60,7 @@ explore: $(TOOLS) $(needs.$(IN))  ## an open-ended search for bugs: IN=fuzz
 	$(or $(search.$(IN)),$(error IN must name a search: $(sort $(patsubst search.%,%,$(filter search.%,$(.VARIABLES))))))
 
 constraints: $(VENV)/.tools  ## pins new dependencies; ARGS=--upgrade moves all pins to the newest versions
-	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python $(BIN)/python --python-version 3.11 \
+	$(BIN)/uv pip compile pyproject.toml --quiet --all-extras --universal --python $(BIN)/python --python-version $(PYTHON_VERSION) \
 		--fork-strategy fewest --no-annotate --custom-compile-command "make constraints" -o $(CONSTRAINTS) $(ARGS)
 
 format: $(VENV)/.tools
@@ -78,7 +75,7 @@ dist: $(VENV)/.extra-release  ## an sdist and a wheel in dist/
 bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.extra-databases $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial
 	$(BIN)/python -m benchmarks.report $(ONLY) $(if $(SHORT),--short)
 
-console:  ## builds the web console from console/ (needs node 20 and npm)
+console:  ## builds the web console from console/ (needs Node.js 26 and npm)
 	cd console && npm ci --ignore-scripts --no-audit --no-fund --silent
 	cd console && npm run --silent check && npm run --silent build -- $(ARGS)
 
@@ -99,8 +96,8 @@ clean:
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
 $(VENV)/bin/python:
-	@test -n "$(PYTHON)" || { echo "RewindDB needs Python 3.11 to 3.14; none was found."; \
-		echo "Install your system's packages python3 and python3-venv, or run: uv python install 3.13"; \
+	@$(PYTHON) -c "import venv" || { echo "RewindDB needs Python $(PYTHON_VERSION), and $(PYTHON) does not run."; \
+		echo "Install it with your system's package manager, or run: uv python install $(PYTHON_VERSION)"; \
 		echo "If it is not on the PATH, name it: make PYTHON=/path/to/python3"; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
 	@$(PYTHON) -m venv $(VENV)

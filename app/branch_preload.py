@@ -4,8 +4,6 @@ A fork is ready after a tenth of the CPU time of a new process, and takes a thir
 a thread or open a file, since a fork inherits neither its parent's threads nor its locks.
 """
 
-from __future__ import annotations
-
 import signal
 
 from rewinddb.operating_system.fast_imports import gc_paused_for_imports

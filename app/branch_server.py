@@ -3,8 +3,6 @@
 It never outlives its parent server: it exits when the channel between them closes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os
@@ -152,7 +150,7 @@ class ParentChannel:
     def _on_command(self) -> None:
         try:
             command, value = self._channel.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             os._exit(EXIT_PARENT_GONE)
         if command == process.SPACE_LEFT:
             self.room = value

@@ -4,8 +4,6 @@ Nothing is written or served, so it is safe next to the running server whose set
 are the ones that startup uses.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Assigns a data directory to a cluster before startup: by recovery, by peer discovery, or from a vault."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import ExitStack, closing

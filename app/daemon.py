@@ -5,8 +5,6 @@ queries have finished. It exits with code 1 and a message if it cannot start or 
 fsync.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

@@ -3,8 +3,6 @@
 This must happen before any file is opened or thread started. systemd and containers need none of it.
 """
 
-from __future__ import annotations
-
 import fcntl
 import grp
 import os
@@ -176,7 +174,7 @@ def _is_another_process(pid: int) -> bool:
         return False
     try:
         os.kill(pid, 0)
-    except (ProcessLookupError, OverflowError):
+    except ProcessLookupError, OverflowError:
         return False
     except PermissionError:
         return True

@@ -1,7 +1,5 @@
 """Resources that a branch inherits from its parent server (branches) and that settings cannot express."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

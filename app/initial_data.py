@@ -4,8 +4,6 @@ As in RethinkDB, the configured initial password applies whenever `admin` has no
 `admin.require_password` is enforced before drivers can connect and, for a new server, before its directory is created.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options of a server's process that are not settings, and the files that it writes besides its data."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 The driver port opens after all components are ready, and closes before they stop.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from dataclasses import replace
@@ -140,7 +138,7 @@ class Lifecycle:
                 if effects:
                     await server.propose([*effects, *cluster_service.founding_effects()])
                     return
-            except (NotLeader, LeadershipLost):
+            except NotLeader, LeadershipLost:
                 if not is_new:
                     raise
             await cluster_service.sleep()

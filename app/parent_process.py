@@ -1,7 +1,5 @@
 """How a job that a starting server has spawned gets its request, and ends with that server."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

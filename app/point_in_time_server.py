@@ -3,8 +3,6 @@
 It is an ordinary server on a temporary restore that rejects writes, so every read behaves as it did at that time.
 """
 
-from __future__ import annotations
-
 import shutil
 import signal
 import sys

@@ -1,7 +1,5 @@
 """The entry point of a reader process. Adds the authentication of replicated users to `server.readers.process`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ Invariant: a sound log and the identity are only read. The new rows replace the 
 passed the full check at an entry from which the log continues. The next start applies the rest.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Collection, Generator, Iterator
@@ -330,7 +328,7 @@ class _Repair:
         with readable_state(directory.rows, paths, log.first_index, directory.scratch()) as damaged:
             return salvage(damaged, self._committed_after, log.last_index, self._progress, rows)
 
-    def _entries_after(self, log_index: int) -> Generator[LogEntry, None, None]:
+    def _entries_after(self, log_index: int) -> Generator[LogEntry]:
         for path in self._directory.log.glob("0*.wal"):  # the rows must not get ahead of the durable log
             sync_path(path)
         if log_index < self._log.last_index:

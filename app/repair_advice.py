@@ -4,8 +4,6 @@ A single server has one way to continue. The repair of a member cannot see the o
 ways in order of what they lose: a refill, the repair of another member, and only then giving up tables.
 """
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 from pathlib import Path

@@ -6,8 +6,6 @@ Invariant: no row is skipped. A table is copied whole, or the log drops it, or t
 that cannot start in order to drop a table gets a separate data directory with the complete ones.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing

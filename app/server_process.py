@@ -3,8 +3,6 @@
 The constructor returns only after the ready line, or that of a standby, and kills a server that fails to start.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -4,8 +4,6 @@ The file REPLACED_NAME next to the rows is only a cache. Without it, a changefee
 (`resume_after`) reads its old rows from the history.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from contextlib import suppress

@@ -4,8 +4,6 @@ Invariant: RocksDB opens the rows for writing only after both have passed, becau
 MANIFEST does not list.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import shutil

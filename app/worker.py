@@ -4,8 +4,6 @@ Without arguments, the process runs the job on its standard input. With the file
 the fork server, which forks one worker per job. A job's module is imported only when it is needed.
 """
 
-from __future__ import annotations
-
 import errno
 import gc
 import json

@@ -4,8 +4,6 @@
 and the same code writes it.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Collection, Iterator, Sequence

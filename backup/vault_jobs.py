@@ -3,8 +3,6 @@
 A handler returns only after it has read back what it wrote.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

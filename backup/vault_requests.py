@@ -3,8 +3,6 @@
 The results of tasks are stored in `rethinkdb.backup_tasks` and printed by `--json`, so their field names are public.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from msgspec import UNSET, Struct, UnsetType
@@ -20,7 +18,7 @@ from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.backup.vaults.planning.inventory import VaultListing
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model.succession import Ancestry
-from rewinddb.server.jobs.messages import Command, Event, ResultT, SimpleRequest, WorkerRequest
+from rewinddb.server.jobs.messages import Command, Event, SimpleRequest, WorkerRequest
 from rewinddb.wal.log_tail import Known
 
 # -- log archiving
@@ -314,7 +312,7 @@ class SyncReport(Struct, frozen=True):
     problems: list[str]
 
 
-class VaultRequest(SimpleRequest[ResultT], frozen=True, kw_only=True):
+class VaultRequest[ResultT](SimpleRequest[ResultT], frozen=True, kw_only=True):
     vault: VaultRef
 
     def store_scheme(self) -> str:
@@ -322,13 +320,13 @@ class VaultRequest(SimpleRequest[ResultT], frozen=True, kw_only=True):
         return scheme if scheme in BUCKET_SCHEMES | SSH_SCHEMES else ""  # another client might start a thread on import
 
 
-class WriteRequest(VaultRequest[ResultT], frozen=True, kw_only=True):
+class WriteRequest[ResultT](VaultRequest[ResultT], frozen=True, kw_only=True):
     """A request that modifies a vault, if only to record damage."""
 
     writer: Writer
 
 
-class ImagesRequest(WriteRequest[ResultT], frozen=True, kw_only=True):
+class ImagesRequest[ResultT](WriteRequest[ResultT], frozen=True, kw_only=True):
     """A request about named base backups. With `skip_missing`, those that are not in this vault are ignored."""
 
     images: list[str]

@@ -4,8 +4,6 @@
 operations that require it.
 """
 
-from __future__ import annotations
-
 import base64
 import functools
 import hashlib

@@ -4,8 +4,6 @@ The variants with and without the feature run in turns on one server, and the re
 With a checkout that lacks these features, it also measures what other queries lose while one table uses them.
 """
 
-from __future__ import annotations
-
 import itertools
 import statistics
 import tempfile

@@ -5,8 +5,6 @@ time is that of the server and its children. Point gets run at a fixed rate, as 
 the idle phases of the same run.
 """
 
-from __future__ import annotations
-
 import random
 import tempfile
 import time

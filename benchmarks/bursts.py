@@ -4,8 +4,6 @@
 `cursors` reads a table through many cursors at once, under a memory limit.
 """
 
-from __future__ import annotations
-
 import json
 import resource
 import tempfile

@@ -3,8 +3,6 @@
 The history and a tenth of it are really built (`busy_day_history`), and are measured in turns.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

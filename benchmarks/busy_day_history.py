@@ -4,8 +4,6 @@ A server creates the tables and a base backup. The traffic is then appended with
 with checkpoints and archived segments of their usual sizes. Finally, a server builds its key filters.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Unlike a time, the count does not depend on the machine's load, so it shows diff
 It depends on the version of Python, and omits the work of C code and of other threads.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -5,8 +5,6 @@ Then rebuilds a table from a checkpoint and the log entries after it. Reports CP
 load on the machine.
 """
 
-from __future__ import annotations
-
 import shutil
 import sys
 import tempfile

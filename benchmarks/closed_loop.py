@@ -5,8 +5,6 @@ that the client uses little CPU compared with the server. Unlike the faster `ben
 of queries that is endless or does not fit in memory.
 """
 
-from __future__ import annotations
-
 import selectors
 import struct
 import time

@@ -6,8 +6,6 @@ member catches up, from a snapshot and from the log. All servers and clients sha
 carry over to other machines.
 """
 
-from __future__ import annotations
-
 import random
 import tempfile
 import threading

@@ -5,8 +5,6 @@ measurements runs them back to back, in alternating order. Prints the median of 
 its standard error.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import statistics

@@ -4,8 +4,6 @@ The container is simulated, so that this needs no privileges: each process sees 
 available memory as all of them together leave of the limit. Memory is the proportional set size.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import tempfile

@@ -7,8 +7,6 @@ conversion is timed from the start of `rewinddb serve` until it is ready. The pi
 with an uncompressed archive. CPU time includes all processes, and memory is that of the largest one.
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ The table has 100 tenants, whose rows are spread evenly over its keys. The figur
 its workers until they are idle again. Alternatives are measured in turns, and medians are reported.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import tempfile

@@ -3,8 +3,6 @@
 All figures are CPU time of the server and its workers. Alternatives are measured in turns, and medians are reported.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import time

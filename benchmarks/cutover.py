@@ -7,8 +7,6 @@ exist on both sides; a run with a client error or a lost write prints no results
 environment variable RETHINKDB names its binary, and another RewindDB otherwise.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path

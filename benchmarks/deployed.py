@@ -5,8 +5,6 @@ encrypted vault. The table has two secondary indexes. CPU times are those of all
 include what they spend when idle. For RethinkDB, the leader is the server with the primary replica.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from collections.abc import Callable, Sequence

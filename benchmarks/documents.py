@@ -4,8 +4,6 @@ RethinkDB takes part if the environment variable RETHINKDB names its binary, and
 results. One client sends the queries, and writes are durable. The ratio is RethinkDB's CPU time divided by RewindDB's.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack, closing

@@ -1,7 +1,5 @@
 """The cost of filters, sorts and joins on indexed fields, compared with the queries that they should be as cheap as."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack

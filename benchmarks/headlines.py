@@ -1,7 +1,5 @@
 """The README's figures and chart, derived from the tables that the benchmarks print."""
 
-from __future__ import annotations
-
 import textwrap
 from collections.abc import Callable, Mapping
 from pathlib import Path

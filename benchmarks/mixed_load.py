@@ -9,8 +9,6 @@ machine's cores, so each phase is compared with the idle phase of the same run. 
 printed with the client's latencies.
 """
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import random

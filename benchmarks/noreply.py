@@ -3,8 +3,6 @@
 One connection sends all inserts at once, and then waits for them. The CPU time is that of all server processes.
 """
 
-from __future__ import annotations
-
 import sys
 import tempfile
 import time

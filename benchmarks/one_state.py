@@ -4,8 +4,6 @@ Prints the CPU time of both checkouts for each kind of read, and then how much f
 change the rows and the index that are read. Their cost is measured beside an open cursor that keeps its state.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import tempfile
@@ -76,7 +74,7 @@ def in_turns(measures: list[Callable[[], float]], pairs: int) -> list[float]:
         for at in (0, 1) if pair % 2 else (1, 0):
             found[at].append(measures[at]())
     first, second = (values[1:] for values in found)  # the first pair warms up
-    return [*map(statistics.median, (first, second, map(float.__truediv__, second, first)))]  # type: ignore[arg-type]
+    return [*map(statistics.median, (first, second, map(float.__truediv__, second, first, strict=True)))]  # type: ignore[arg-type]
 
 
 def read_cost_us(server: ServerProcess, query: Any, rows: int, seconds: float, has_writes: bool) -> float:

@@ -3,8 +3,6 @@
 The two servers are measured in turns. The ceiling is the ratio at which server and clients would saturate all cores.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from collections.abc import Callable, Iterator, Sequence

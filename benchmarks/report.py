@@ -4,8 +4,6 @@ Without NAMES, it runs every part. Each part is written as soon as it has been m
 are. RethinkDB is measured too if RETHINKDB names its binary.
 """
 
-from __future__ import annotations
-
 import os
 import platform
 import re

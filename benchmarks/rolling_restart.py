@@ -5,8 +5,6 @@ added again, the leader or primary replica last. HAProxy has `deploy/haproxy.cfg
 probe, it checks the driver port. It needs haproxy, node and npm.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

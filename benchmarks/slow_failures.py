@@ -3,8 +3,6 @@
 The servers have default settings, and a client writes ten times a second throughout.
 """
 
-from __future__ import annotations
-
 import statistics
 import tempfile
 import threading

@@ -5,8 +5,6 @@ many point reads and updates, and with clients that read slowly or send and requ
 the time until the first get is answered after a clean shutdown and after `kill -9` under load.
 """
 
-from __future__ import annotations
-
 import random
 import signal
 import tempfile

@@ -3,8 +3,6 @@
 With another checkout, both run in turns, and the last column is the median of the rounds' ratios.
 """
 
-from __future__ import annotations
-
 import os
 import resource
 import statistics

@@ -4,8 +4,6 @@ Reports the calling thread's CPU time in the best of three rounds, which depends
 in-memory engine shows RocksDB's share.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

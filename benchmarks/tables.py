@@ -1,7 +1,5 @@
 """Markdown tables, in which the benchmarks print their results."""
 
-from __future__ import annotations
-
 import click
 
 

@@ -1,7 +1,5 @@
 """A cluster of either product, as the benchmarks of three members see it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path

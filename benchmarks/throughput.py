@@ -1,7 +1,5 @@
 """Rate and CPU time of each kind of query: [RETHINKDB=BINARY] python -m benchmarks.throughput [WORKLOAD ...]"""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Sequence
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Runs commands beside a server and measures their wall time and CPU time."""
 
-from __future__ import annotations
-
 import json
 import resource
 import subprocess

@@ -5,8 +5,6 @@ Sequential gets are sent directly and through the proxy in alternating rounds, s
 load. Only their difference within one run is meaningful.
 """
 
-from __future__ import annotations
-
 import tempfile
 import time
 from pathlib import Path

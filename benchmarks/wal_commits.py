@@ -9,8 +9,6 @@ durable. Four variants are measured in alternating rounds, so that other load af
     node     a single-member Raft group on top of that, with a no-op state machine
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -4,8 +4,6 @@ A branch is writable, and a rehearsal may add users or change grants there. So t
 from the server, and takes a user's password or grants again only when the server's have changed.
 """
 
-from __future__ import annotations
-
 import hmac
 from base64 import urlsafe_b64encode
 from collections.abc import Iterator

@@ -6,8 +6,6 @@ The server listens on the port but never accepts. A client waits in the backlog 
 inherits the socket, accepts it, so no connection is refused while the process starts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

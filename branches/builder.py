@@ -1,7 +1,5 @@
 """Creates a branch's data directory from a checkpoint or a recovery target, and runs its `prepare` statements."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Awaitable, Callable
 from pathlib import Path

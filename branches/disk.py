@@ -3,8 +3,6 @@
 A file that is hard-linked with the server's costs nothing. One that several branches share is counted once.
 """
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping

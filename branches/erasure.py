@@ -4,8 +4,6 @@ A sleeping branch is not woken for an erasure: every branch gets the list when i
 serves anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

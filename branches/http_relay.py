@@ -7,8 +7,6 @@ Each HTTP connection has its own socket pair. The server has authenticated `admi
 cancel the request, by nothing.
 """
 
-from __future__ import annotations
-
 import socket
 import struct
 from collections.abc import Callable, Iterable

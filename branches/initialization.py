@@ -3,8 +3,6 @@
 The branch gets new IDs and its own log, whose first entry removes members, vaults, schedules, jobs and replication.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects, with_branch_password

@@ -3,8 +3,6 @@
 All are forked from one fork server, which has imported the server's code and starts with the first branch.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket
@@ -201,7 +199,7 @@ class BranchProcess:
     def _on_message(self) -> None:
         try:
             number, result = self._channel.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._loop.remove_reader(self._channel.fileno())
             return
         if isinstance(result, CallFailed):

@@ -4,8 +4,6 @@ Invariant: that checkpoint is taken after masking, and the branch has nothing ol
 return a value that masking removed.
 """
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Final

@@ -9,8 +9,6 @@
 Invariant: a directory without a suffix is a complete branch. It has a suffix while it is created or deleted.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

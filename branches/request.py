@@ -1,7 +1,5 @@
 """Validates a row that is inserted into the system table `branches`."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Invariant: a branch exists completely or not at all. It is built in a directory 
 startup, and accepts connections last.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

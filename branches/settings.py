@@ -4,8 +4,6 @@ Everything that reaches outside the branch is disabled: clustering, vaults and, 
 Sections that are not named here have their defaults.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Final

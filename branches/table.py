@@ -3,10 +3,8 @@
 Only `admin` may use it, because a branch exposes all tables. It is not a RethinkDB table, so it is not listed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
 from twisted.internet.defer import Deferred, ensureDeferred
@@ -31,8 +29,6 @@ from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import refuse
 from rewinddb.server.system_tables.table import PerMember
-
-T = TypeVar("T")
 
 CREATING: Final = "being made"
 RESET: Final = "reset"
@@ -134,7 +130,7 @@ def _update(change: RowChange, branches: BranchService, now_ms: int) -> Coroutin
     return branches.reset(change.key, lifetime_ms(new.get(EXPIRES), now_ms) if EXPIRES in changed else None)
 
 
-def _wait(change: RowChange, work: Deferred[T]) -> T:
+def _wait[T](change: RowChange, work: Deferred[T]) -> T:
     """Waits for `work`, which continues if the query is interrupted. Raises ReqlOpFailedError."""
 
     def begin(done: DoneCallback) -> None:

@@ -4,8 +4,6 @@ A job is a row that the client inserts and then polls. It keeps running if the c
 its ID. Ctrl-C cancels it.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time
@@ -245,6 +243,6 @@ def times_to_iso(value: Any) -> Any:
     zone = datetime.fromisoformat(f"1970-01-01T00:00{value.get('timezone', 'Z')}").tzinfo
     try:
         timestamp = datetime.fromtimestamp(value["epoch_time"], zone)
-    except (ValueError, OverflowError, OSError):  # outside the years 1 to 9999
+    except ValueError, OverflowError, OSError:  # outside the years 1 to 9999
         return f"r.epoch_time({value['epoch_time']})"
     return timestamp.isoformat(timespec="milliseconds").replace("+00:00", "Z")

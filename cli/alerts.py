@@ -3,8 +3,6 @@
 Secrets are read from files, never from arguments. The mail password file is on the servers; the others are local.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import click

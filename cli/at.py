@@ -4,8 +4,6 @@ With --vault the state is restored in this process; otherwise a running server c
 is deleted at the end.
 """
 
-from __future__ import annotations
-
 import signal
 import threading
 from functools import partial

@@ -3,8 +3,6 @@
 By default the server does the work, as a job. With --vault URL the command works on the vault directly.
 """
 
-from __future__ import annotations
-
 import shlex
 import tempfile
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """The commands that give a restored cluster the protection of its original, which a restore turns off."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

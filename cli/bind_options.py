@@ -1,7 +1,5 @@
 """Turns `--bind` and its variants into the addresses of each port."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final

@@ -1,7 +1,5 @@
 """`rewinddb branch`: manages writable copies of the whole database, through the system table `branches`."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

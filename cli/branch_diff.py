@@ -1,7 +1,5 @@
 """Reads and prints a row of the system table `branch_diffs`, for `rewinddb branch diff` and `branch run --diff`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, Final

@@ -3,8 +3,6 @@
 A name means the connected member's own branch if it has one, which also works without a leader.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

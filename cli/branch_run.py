@@ -4,8 +4,6 @@ A temporary branch has a short expiry time that this process keeps extending, so
 killed.
 """
 
-from __future__ import annotations
-
 import secrets
 import shutil
 import subprocess

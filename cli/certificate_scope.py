@@ -3,8 +3,6 @@
 A private variable lists the exports of nested runs, innermost first, each with the value that it has replaced.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Mapping
@@ -36,5 +34,5 @@ def _addresses(host: str) -> set[object]:
 
     try:
         return {address[0] for *_, address in socket.getaddrinfo(host, None)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()  # the connection reports it

@@ -1,7 +1,5 @@
 """`rewinddb changes`: writes the change stream of a database as JSON Lines."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -4,8 +4,6 @@ Help texts are never truncated. Options that many commands share are listed in t
 own.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

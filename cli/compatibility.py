@@ -3,8 +3,6 @@
 python -m rewinddb.cli.compatibility > docs/compatibility.md
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Final

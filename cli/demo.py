@@ -4,8 +4,6 @@ It uses only public interfaces, the official driver with `import rewinddb` and t
 result.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

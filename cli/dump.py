@@ -6,8 +6,6 @@ summaries to standard output unless the archive goes there.
 Exit codes: 0 on success; 1 on failure; 2 for a usage error, or if the rows were restored but something else was not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`rewinddb erase`: deletes rows together with their past. The server does the work, as a job."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from typing import Any

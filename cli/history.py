@@ -1,7 +1,5 @@
 """`rewinddb history` and `rewinddb diff`: read-only views of past data, from a server or directly from a vault."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 from pathlib import Path

@@ -3,8 +3,6 @@
 It runs the same commands as a user would: `rewinddb serve`, `rewinddb member invite` and `rewinddb serve --join`.
 """
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

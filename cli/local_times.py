@@ -4,8 +4,6 @@ A server cannot know its client's zone, so `TARGET` translates these forms into 
 them.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta
@@ -49,7 +47,7 @@ def translate_time(text: str, now: datetime) -> Translation | None:
         if found and (found["day"] or found["hour"]) and not _is_target(text, now):
             placed = _place(found, now)
             return Translation(placed.isoformat(), placed)
-    except (ValueError, OverflowError):  # such as 25:00, which the command refuses like any other invalid target
+    except ValueError, OverflowError:  # such as 25:00, which the command refuses like any other invalid target
         return None
     return None
 

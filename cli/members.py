@@ -4,8 +4,6 @@ Any member can be contacted, because the commands use the system tables `members
 out a change before the command returns.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from collections.abc import Iterator, Sequence

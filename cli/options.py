@@ -1,7 +1,5 @@
 """Options that several subcommands share, and parsers for their values."""
 
-from __future__ import annotations
-
 import csv
 import os
 import re

@@ -4,8 +4,6 @@ Results go to standard output; notices, warnings and errors go to standard error
 JSON document, on failure too. Its times are in UTC, and all others in the local zone (`time_text`).
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -8,8 +8,6 @@ anything, and every write query that is built is recorded. The file is refused u
 collected statement, because a write that is silently left out would leave real data in the branch.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import io

@@ -1,7 +1,5 @@
 """`rewinddb queries`: prints or resets the statistics for each shape of query."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any, Final
 

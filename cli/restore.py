@@ -4,8 +4,6 @@ Without --to, `restore` loads a dump archive or RethinkDB's data directories ins
 and checked before anything is written; --dry-run stops there.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """`rewinddb restore DIR...`: reports what RethinkDB's data directories hold and lack, and loads them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, replace
 from pathlib import Path

@@ -4,8 +4,6 @@ The differences are counted first. Rows there are changed or deleted only with -
 the writes between two targets are applied, and only to rows that the other server has not changed.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Sequence

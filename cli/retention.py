@@ -1,7 +1,5 @@
 """The options that give a vault's retention policy, and its description in listings."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

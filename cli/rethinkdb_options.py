@@ -4,8 +4,6 @@ Scripts, unit files and container images that start RethinkDB can then start Rew
 usual effect, or prints a notice that explains why it has none. One that could do harm is rejected.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys
@@ -379,7 +377,7 @@ def is_conf(path: Path) -> bool:
     """Whether a settings file has RethinkDB's `name=value` format rather than YAML."""
     try:
         lines = [line.strip() for line in read_text(path).splitlines()]
-    except (OSError, BadSetting):
+    except OSError, BadSetting:
         return False  # the YAML reader reports the error
     first = next(filter(None, (line.partition("#")[0].strip() for line in lines)), "")
     if re.match(r"\w[\w-]*\s*=", first) or f"--{first}" in OPTIONS:

@@ -1,7 +1,5 @@
 """Builds subcommands that update or remove a named row of a system table, such as `vault pause NAME`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

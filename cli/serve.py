@@ -3,8 +3,6 @@
 Options override the file. The options of the `rethinkdb` command are accepted too (see `rethinkdb_options`).
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, MutableMapping

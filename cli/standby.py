@@ -1,7 +1,5 @@
 """`rewinddb standby`: the status and the promotion of a warm standby, through its data directory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -4,13 +4,11 @@ The command is needed most when a part of the cluster hangs. It therefore asks t
 back on that member's own view if the leader does not answer.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from rethinkdb.errors import ReqlAvailabilityError, ReqlPermissionError, ReqlRuntimeError
 
@@ -18,8 +16,6 @@ from rewinddb.cli.admin_client import AdminClient, Row, system_table
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 from rewinddb.server.cluster.health_labels import PROBLEMS
-
-T = TypeVar("T")
 
 MEMBER_TIMEOUT_S: Final = 12.0  # a login alone waits three seconds for a leader that does not confirm it
 LEADER_TIMEOUT_S: Final = 7.0  # for each query. By then, the member knows of a stall that had just begun
@@ -112,7 +108,7 @@ class _StatusReader:
                 return None
             raise
 
-    def _in_time(self, work: Callable[[], T]) -> T:
+    def _in_time[T](self, work: Callable[[], T]) -> T:
         """The driver has no timeout for a query."""
         result: Future[T] = Future()
 

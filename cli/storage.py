@@ -1,7 +1,5 @@
 """`rewinddb repair` and `rewinddb verify --storage`."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any, NoReturn
 

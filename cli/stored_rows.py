@@ -1,7 +1,5 @@
 """Describes the kept tables and the held history in the rows of `rethinkdb.members`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 

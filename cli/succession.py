@@ -1,7 +1,5 @@
 """`rewinddb demote` and `rewinddb promote`: stop the writes of a running cluster, and make it current again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """Completes the backup commands that a message suggests, so that they reach the same server or vault when pasted."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -3,8 +3,6 @@
 Whether a name is unknown is looked up in the server's catalog and log. The wording of an error plays no part.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property

@@ -4,8 +4,6 @@ Such a word is a recovery target that means the same instant on any machine. `Ou
 so commands and servers write their texts in UTC.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import datetime
 from typing import Final
@@ -28,5 +26,5 @@ def localize_times(text: str) -> str:
 def _localized(found: re.Match[str]) -> str:
     try:
         return found[0] if found[1] is None else format_local_time(found[1])
-    except (ValueError, OverflowError):  # a message may quote an invalid time that the user has typed
+    except ValueError, OverflowError:  # a message may quote an invalid time that the user has typed
         return found[0]

@@ -1,7 +1,5 @@
 """Decides which primary key an argument means: after a CSV import, `1042` is the string "1042"."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Sequence

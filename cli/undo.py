@@ -1,7 +1,5 @@
 """`rewinddb undo`: reverts the writes of selected queries. The server does the work, as a cancellable job."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ The input is the job's row of `rethinkdb.undos`. The report lists the queries, t
 and suggests the flags that would resolve those.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Iterator, Sequence

@@ -4,8 +4,6 @@ A wrong hint is worse than none, so a word that could mean two things is not lis
 options. Commands are named by their path below `rewinddb`, such as `branch create`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final
 

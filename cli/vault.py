@@ -3,8 +3,6 @@
 Secrets are never arguments: options name files and environment variables on the server's machine.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import time

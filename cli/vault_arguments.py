@@ -1,7 +1,5 @@
 """The options that name a vault or a recovery target, and opening a vault in the command's own process."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

@@ -1,7 +1,5 @@
 """Builds and formats the output of `rewinddb backups`. The text is derived from the document that --json prints."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.cli.admin_client import Row

@@ -1,7 +1,5 @@
 """Formats the versions of a document for `rewinddb history`, and the fields in which two rows differ."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Fits lines to the width of a terminal."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from typing import Final

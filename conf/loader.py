@@ -4,20 +4,16 @@ An invalid key, type or value is rejected with its path, the value found and the
 together.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass
 from functools import partial
 from pathlib import Path
 from types import UnionType
-from typing import Any, Literal, TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
-
-T = TypeVar("T")
 
 MAX_ROW_DEPTH = 8
 _TYPE_NAMES = {bool: "true or false", str: "a string"}
@@ -31,7 +27,7 @@ def override(raw: Mapping[str, Any], path: str, value: Any) -> dict[str, Any]:
     return {**raw, head: changed}
 
 
-def build(cls: type[T], raw: Any) -> T:
+def build[T](cls: type[T], raw: Any) -> T:
     """An instance of the dataclass `cls` from nested mappings; raises BadSetting with every mistake found."""
     errors: list[str] = []
     built = _build_section(cls, raw, "", errors)

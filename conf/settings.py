@@ -4,8 +4,6 @@ Components take the plain values that they need, not the settings tree. conf/sin
 test keeps the two consistent.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Reads a YAML settings file. Imported only when there is one, because the YAML library is slow to import."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from pathlib import Path
 from typing import Any

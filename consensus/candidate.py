@@ -5,8 +5,6 @@ With pre-vote, a member first checks whether it would win without incrementing i
 does not disrupt the cluster when it rejoins.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.consensus import follower

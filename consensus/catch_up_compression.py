@@ -4,8 +4,6 @@ A member works off its backlog with what the writes leave of its link. If they t
 19 minutes. With entries of half the size, it takes less than one.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import zstandard

@@ -7,8 +7,6 @@ Catch-up costs event loop time on the sender, and CPU time on the receiver, whic
 Bursts disturb fewer queries than a steady stream (docs/decisions/043).
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 BURST_BYTES: Final = 8 << 20

@@ -5,8 +5,6 @@ The functions are pure: they take a tracker and return a new membership and prog
 Invariant: the majorities of consecutive memberships overlap, so two leaders cannot be elected in one term.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ This is the only module of the package that uses a socket; `link_protocol` imple
 blocks: data that the socket cannot accept is buffered up to a limit and dropped beyond it.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import deque

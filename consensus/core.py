@@ -14,8 +14,6 @@ Invariant: `messages_after_sync` are sent only after the writes of this `Ready` 
 each must be synced and applied before the next. The semantics follow etcd's raft message by message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 Invariant: an entry is released only when the durable state covers it and no consumer still needs it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final

@@ -3,8 +3,6 @@
 A failed flush stops the node, unless it failed for lack of space. That case is retried, since the log has the data.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ Invariant: entries are accepted only if both logs contain the preceding entry. A
 logs may still match.
 """
 
-from __future__ import annotations
-
 from rewinddb.consensus import confchange
 from rewinddb.consensus.messages import NO_MEMBER, Kind, Message, Snapshot
 from rewinddb.consensus.reads import ReadState

@@ -12,8 +12,6 @@ Requests and replies are READ_INDEX messages that bypass the core. A leader with
 its core, whose reply ignores soft writes. That reply lacks the `CONFIRMED` context, so it is not used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial

@@ -12,8 +12,6 @@ the shared key leaks later.
 The protocols define only their messages and what each MAC covers. See docs/decisions/046-handshakes.md.
 """
 
-from __future__ import annotations
-
 import hmac
 from hashlib import blake2b
 from typing import Final

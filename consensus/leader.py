@@ -3,8 +3,6 @@
 Invariant: a leader only appends to its log; it never removes or changes an entry.
 """
 
-from __future__ import annotations
-
 from rewinddb.consensus.messages import NO_MEMBER, ConfChange, EntryKind, Kind, Message, decode_conf_change
 from rewinddb.consensus.reads import ReadState
 from rewinddb.consensus.replication import (

@@ -17,8 +17,6 @@ direction is derived from the same input, so a modified, replayed, omitted or in
 mutual TLS the secret may be empty: the certificates authenticate the peers, and the MACs only detect corruption.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ Invariant: reads see every appended entry, synced or not. Recent entries come fr
 Methods are called on the reactor thread. Sync callbacks may run on any thread.
 """
 
-from __future__ import annotations
-
 import errno
 import struct
 from collections import deque
@@ -178,7 +176,7 @@ class LogStore:
         """Reads entries from disk; all must be synced. May be called from any thread. Raises Corrupt, Unreadable."""
         try:
             records = self._reader.read(low, high, max_bytes)
-        except (Corrupt, FileNotFoundError):
+        except Corrupt, FileNotFoundError:
             self._on_unreadable()
             raise
         except OSError as error:

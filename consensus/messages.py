@@ -5,8 +5,6 @@ checked, before any other code sees it. On the wire a value is a MessagePack arr
 New fields may be added only at the end, with a default.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 from typing import Annotated, Final
 

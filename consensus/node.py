@@ -11,8 +11,6 @@ Several `Ready`s may be in flight to the disk; the core is notified of them in o
 iteration form one `Ready`. Those that arrive during a write are batched into the next write.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable

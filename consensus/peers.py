@@ -7,8 +7,6 @@ Raft tolerates message loss, so sending never blocks. Messages that do not fit i
 the core. A link that stays full or silent is closed and reconnected.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 import secrets

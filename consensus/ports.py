@@ -3,8 +3,6 @@
 `app/assembly` provides the implementations.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

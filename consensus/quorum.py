@@ -3,8 +3,6 @@
 An empty set of voters agrees to everything, so a joint configuration with one empty half behaves like the other half.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from typing import Final

@@ -10,8 +10,6 @@ it.
                            └─────────────── in `entries` ────────────────┘
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from rewinddb.consensus.messages import (
@@ -134,14 +132,14 @@ class RaftLog:
         """The term at `index`, or 0 where the log has none."""
         try:
             return self.term(index)
-        except (Compacted, Unavailable):
+        except Compacted, Unavailable:
             return 0
 
     def matches(self, index: int, raft_term: int) -> bool:
         """Whether this log has that entry."""
         try:
             return self.term(index) == raft_term
-        except (Compacted, Unavailable):
+        except Compacted, Unavailable:
             return False
 
     def is_up_to_date(self, index: int, raft_term: int) -> bool:
@@ -185,7 +183,7 @@ class RaftLog:
         while index > 0:
             try:
                 ours = self.term(index)
-            except (Compacted, Unavailable):
+            except Compacted, Unavailable:
                 return index, 0
             if ours <= raft_term:
                 return index, ours

@@ -7,8 +7,6 @@ Invariant: a read is answered with the commit index at its arrival, and only aft
 sent later.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Switches a member to a new Raft configuration, taken from an applied entry or from a snapshot."""
 
-from __future__ import annotations
-
 import logging
 
 from rewinddb.consensus import confchange

@@ -1,7 +1,5 @@
 """The upgrade rule: a server runs in one cluster with the previous release and the next one, and with no other."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ Invariant: an index is committed when a quorum has synced it and its entry is fr
 entries are committed only indirectly, through such an entry.
 """
 
-from __future__ import annotations
-
 from rewinddb.consensus.messages import UNLIMITED, Kind, Message, payload_bytes
 from rewinddb.consensus.raftlog import Compacted, SnapshotUnavailable, Unavailable, Unreadable
 from rewinddb.consensus.state import RaftState, Role, log
@@ -34,11 +32,11 @@ def send_append(raft: RaftState, to: int, even_if_empty: bool = True) -> bool:
             entries = []
         else:
             entries = raft_log.read_from(progress.next, raft.config.max_message_bytes)
-    except (Compacted, Unavailable):
+    except Compacted, Unavailable:
         return send_snapshot(raft, to, progress)
     except Unreadable:
         return False  # the member's reply to the next heartbeat causes another attempt
-    except (Corrupt, FileNotFoundError):
+    except Corrupt, FileNotFoundError:
         if progress.next > raft_log.applied:
             raise
         return send_snapshot(raft, to, progress)  # the applied state replaces a damaged part of the log

@@ -11,8 +11,6 @@ it has been completely received and verified.
                              ◄─ Done(id) or Failed(id, reason)
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Invariant: a message that grants a vote or acknowledges entries waits in `messag
 disk. All other messages may be sent immediately.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from dataclasses import dataclass

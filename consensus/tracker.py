@@ -5,8 +5,6 @@ at a time until it acknowledges one, and entries are then streamed to it. A memb
 log waits for a snapshot.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 Invariant: each callback is called exactly once, and never with success if its entry was replaced.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field

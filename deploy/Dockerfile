@@ -1,8 +1,8 @@
 # A RewindDB server in a container. From the top of a checkout: docker build -t rewinddb -f deploy/Dockerfile .
 # Without a checkout, with the URL of the repository: docker build -t rewinddb -f deploy/Dockerfile URL
 # With a URL, `rewinddb version` names the commit only after --build-arg BUILDKIT_CONTEXT_KEEP_GIT_DIR=1.
-FROM debian:bookworm-slim AS build
-RUN apt-get update && apt-get install -y --no-install-recommends python3-venv git
+FROM python:3.14-slim AS build
+RUN apt-get update && apt-get install -y --no-install-recommends git
 COPY . /source
 # The kinds of vaults besides directories: s3, sftp, gcs, azure. Several with commas: --build-arg EXTRAS=s3,sftp
 ARG EXTRAS=s3
@@ -10,9 +10,9 @@ ENV PIP_CONSTRAINT=/source/deploy/constraints.txt PIP_BUILD_CONSTRAINT=/source/d
 RUN python3 -m venv /opt/rewinddb && /opt/rewinddb/bin/pip install --no-cache-dir "/source${EXTRAS:+[$EXTRAS]}" \
     && ln -s rewinddb /opt/rewinddb/bin/rethinkdb
 
-FROM debian:bookworm-slim AS server
+FROM python:3.14-slim AS server
 # Any user can create a directory in a new volume, as in /tmp. The server's own files are private.
-RUN apt-get update && apt-get install -y --no-install-recommends python3 ca-certificates tini && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates tini && rm -rf /var/lib/apt/lists/* \
     && useradd --system --uid 999 --home-dir /data rewinddb && install -d -o rewinddb -g rewinddb -m 1777 /data /vault
 COPY --from=build /opt/rewinddb /opt/rewinddb
 ENV PATH=/opt/rewinddb/bin:$PATH

@@ -5,8 +5,6 @@ are as old as the dump, so they are loaded only into a server that has no accoun
 never ends up without one: if the credentials cannot be restored, the user gets a random one.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ is on disk. Whatever follows is cut off before the stream resumes, so an output 
 Another file may follow only one that is known to end at that commit.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

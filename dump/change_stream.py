@@ -1,7 +1,5 @@
 """Reads the change stream of a database for `rewinddb changes`, and resumes it after a lost connection."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Generator
@@ -83,7 +81,7 @@ def _failure(error: ReqlError, database: str) -> ToolFailed:
 
 def _batches(
     server: ConnectionParams, database: str, start: dict[str, object], follow: bool
-) -> Generator[tuple[list[bytes], float], None, None]:
+) -> Generator[tuple[list[bytes], float]]:
     """Yields batches of events, which are empty while none arrives, with the log index at which to stop.
 
     A thread reads them, because the driver survives neither a timeout nor an interrupt within a response.

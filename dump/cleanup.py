@@ -4,8 +4,6 @@ A partly loaded table looks complete, and its name blocks the next attempt. Only
 dropped, identified by the IDs that the server returned. Anything that remains is reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Keeps a server's users from reading rows of a restored archive that they cannot read in the original table."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ bytes that the server sent, and the encoder splices row texts into a query uncha
 Invariant: only texts verified to be one JSON object each (`dump/formats/json_splitter`) are spliced into a query.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re
@@ -319,7 +317,7 @@ def read_rows(
     query: Any,
     options: dict[str, Any],
     repair: Callable[[list[bytes]], list[bytes]] = _refuse_invalid_text,
-) -> Generator[list[bytes], None, None]:
+) -> Generator[list[bytes]]:
     """Yields the rows of a stream as JSON texts, in the server's batches. Raises the driver's errors.
 
     A batch that is not UTF-8 goes through `repair`, which may raise InvalidText.

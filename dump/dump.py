@@ -4,8 +4,6 @@ Tables are streamed through compression into a file or pipe, without staging. Th
 it is complete and synced, and after the row counts have been compared with the server's.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sys
 import time

@@ -1,7 +1,5 @@
 """Makes sure that an import stores what its file means, although ReQL has only one kind of number and no schema."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ The directory is written under a temporary name and renamed when it is complete.
 and `rethinkdb import` reads csv and json.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

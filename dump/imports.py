@@ -3,8 +3,6 @@
 A file's name determines its format. Unrecognized files cause a warning and are never skipped silently.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from collections import deque

@@ -4,8 +4,6 @@ Each index is built under a temporary name and then replaces the old one, so que
 indexes left by an earlier run are dropped first.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Repairs the batches in which RethinkDB sent text that is not UTF-8 (see `model.rethinkdb.surrogates`)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

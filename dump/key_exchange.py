@@ -3,8 +3,6 @@
 The archive is read once to check its keys, and once more only if there are blockers, to collect their rows.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import ExitStack, closing

@@ -6,15 +6,13 @@ Invariant: a row counts as written only when the server has acknowledged it with
 final `sync` would not do: a server's crash can lose them without closing the connection, and `sync` then succeeds.
 """
 
-from __future__ import annotations
-
 import queue
 import secrets
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 
 import orjson
 from rethinkdb.errors import ReqlCompileError, ReqlError, ReqlOpIndeterminateError
@@ -32,8 +30,6 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.write_order import BatchOrder, WriteOrder
 from rewinddb.model.errors import RewindError, ToolFailed
 from rewinddb.model.selection import Selection, TableName
-
-T = TypeVar("T")
 
 BATCH_ROWS, BATCH_BYTES = 1000, 1 << 20
 INTERRUPT_WAIT_S = 5
@@ -89,7 +85,9 @@ class LoadedTable:
     lock: threading.Lock = field(default_factory=threading.Lock)
 
 
-def bounded_batches(rows: Iterable[T], max_rows: int, max_bytes: int, size_of: Callable[[T], int]) -> Iterator[list[T]]:
+def bounded_batches[T](
+    rows: Iterable[T], max_rows: int, max_bytes: int, size_of: Callable[[T], int]
+) -> Iterator[list[T]]:
     """Splits rows into batches for one query each. Only a batch of one row can exceed `max_bytes`."""
     batch: list[T] = []
     size = 0

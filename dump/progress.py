@@ -3,8 +3,6 @@
 It is shown only on a terminal, and on standard error, so that standard output has only the summary or the archive.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

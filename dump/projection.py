@@ -4,8 +4,6 @@ Users type `id, name`, but some field names do begin with a space. So a name is 
 surrounding spaces only if a row has no such field.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

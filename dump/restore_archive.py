@@ -8,8 +8,6 @@ for which a piped archive is copied to such a file.
 Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
 """
 
-from __future__ import annotations
-
 import hashlib
 import shutil
 import sys

@@ -4,8 +4,6 @@ Indexes are created after the rows, because building them once is cheaper. So ar
 rows. Anything that would stop a restore is checked before the first object is created.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass

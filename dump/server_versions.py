@@ -4,8 +4,6 @@ RethinkDB has write hooks since 2.4, and accepts serialized index functions only
 RewindDB uses the 2.4 format, so older servers get the function as a ReQL term instead.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import orjson

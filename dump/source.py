@@ -5,8 +5,6 @@ snapshot, the run option `view` reads from it, and deleting the row releases it.
 tables are read at different times, and one that disappears meanwhile is an error.
 """
 
-from __future__ import annotations
-
 import queue
 import re
 import threading

@@ -1,7 +1,5 @@
 """Encodes and compares index functions and write hooks in the form in which system tables return them."""
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 Suffixes are case-insensitive; `orders.csv.gz` is compressed CSV.
 """
 
-from __future__ import annotations
-
 import shlex
 from dataclasses import dataclass
 from pathlib import Path

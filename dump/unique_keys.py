@@ -5,8 +5,6 @@ A restored row can be written once no other row has its key. Rows that are delet
 other rows can follow in any order once these are written together.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import count

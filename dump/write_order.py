@@ -1,7 +1,5 @@
 """Orders the parallel batches of a load that replaces rows, so that the last row with a primary key wins."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
@@ -45,7 +43,7 @@ def _keys_of(rows: Sequence[bytes], primary_key: str) -> set[Hashable] | None:
     """Returns None if the keys cannot be decoded. The server then decides whether the rows are valid."""
     try:
         return {_comparable(row.key) for row in map(_key_decoder(primary_key).decode, rows) if row.key is not None}
-    except (msgspec.DecodeError, ValueError, OverflowError, RecursionError):
+    except msgspec.DecodeError, ValueError, OverflowError, RecursionError:
         return None
 
 

@@ -1,7 +1,5 @@
 """Builds the ReQL queries that select rows by their stored keys and fetch their digests (see `model.row_digests`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

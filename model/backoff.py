@@ -1,7 +1,5 @@
 """Exponential backoff for retry loops."""
 
-from __future__ import annotations
-
 
 class Backoff:
     """Yields delays that start at `initial_s` and double up to `max_s`."""

@@ -4,11 +4,9 @@ Invariant: every change is the result of `apply`, one effect at a time, so every
 catalog. Storage keys use short numeric IDs (`table_id`, `index_id`); drivers see UUIDs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import msgspec
 
@@ -17,8 +15,6 @@ from rewinddb.model.effect_types import KeepTable, named
 
 DEFAULT_DB: Final = "test"  # of a query without the run option `db`
 MAX_REPLAYED_EFFECTS: Final = 512  # after more changes, the next snapshot copies all tables
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -135,7 +131,7 @@ class Catalog:
         table = self.tables[self.index_tables[index_id]]
         return table, next(index for index in table.indexes.values() if index.index_id == index_id)
 
-    def derived(self, compute: Callable[[Catalog], T]) -> T:
+    def derived[T](self, compute: Callable[[Catalog], T]) -> T:
         """Returns `compute(self)`, calling it once per revision. It must be a module's function that does not yield."""
         known = self._derived.get(compute)
         if known is None or known[0] != self.revision:

@@ -3,8 +3,6 @@
 Descriptions contain only names, never the contents of a system document such as a password.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Database, Table

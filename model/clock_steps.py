@@ -5,8 +5,6 @@ these which entries had a wrong timestamp and by how much, assuming that the cur
 keep their recorded timestamps. The module is pure.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from itertools import accumulate

@@ -4,8 +4,6 @@ Wall time is for timestamps that are shown or stored. Monotonic time is for dura
 outside this boot. A component takes the clock that it needs as an argument; `os_calls` has the real ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NewType
 

@@ -4,8 +4,6 @@ The first two refer to indexes by ID, so they follow a rename and never pass to 
 that is not in use is absent or None.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal
 

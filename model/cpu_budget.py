@@ -4,8 +4,6 @@ On a busy machine, the elapsed time would end each batch after a few rows. That 
 fixed cost of a batch then multiplies the cost of a row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

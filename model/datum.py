@@ -9,8 +9,6 @@ Invariant: all driver input passes through `canonical`. Stored rows were canonic
 This module also re-exports names from `datum_types`, `printing` and `pseudo_*`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 from typing import Any, Final

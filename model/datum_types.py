@@ -4,8 +4,6 @@ A datum is a plain Python value (None, bool, int, float, str, list, dict); only 
 Pseudo-types are dicts with a `$reql_type$` key.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NoReturn
 
 from rewinddb.model.errors import ReqlNonExistenceError, ReqlQueryLogicError

@@ -3,8 +3,6 @@
 `str.isdigit` accepts characters such as `²`, and `int` rejects them and texts of over 4,300 digits, with a ValueError.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_DIGITS: Final = 20

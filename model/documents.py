@@ -4,11 +4,9 @@ Members of different versions share the documents during a rolling upgrade. A wr
 version does not know, and every field that a released version did not store needs a default.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -30,15 +28,12 @@ class Document(msgspec.Struct, frozen=True, kw_only=True):
     """Base class of system documents and of the objects nested in them."""
 
 
-DocumentT = TypeVar("DocumentT", bound=Document)
-
-
 def to_datum(value: object) -> Any:
     """Converts a value that contains structs to the form in which the log stores it."""
     return msgspec.msgpack.decode(msgspec.msgpack.encode(value))
 
 
-class Collection(Generic[DocumentT]):
+class Collection[DocumentT: Document]:
     """A named set of system documents of one type. `upgrade` converts the form that an earlier release stored."""
 
     def __init__(
@@ -119,7 +114,7 @@ def _merge(stored: Any, old: Any, new: Any) -> Any:
         return merged
     if isinstance(stored, list) and isinstance(old, list) and isinstance(new, list) and stored != old:
         if len(old) == len(new):
-            return list(map(_merge, stored, old, new))
+            return list(map(_merge, stored, old, new, strict=True))
         return [stored[old.index(item)] if item in old else item for item in new]
     return new
 

@@ -10,8 +10,6 @@ PUT_ROWS packs many PUT_ROW effects. `decode` expands it; `decode_stored` leaves
 path.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Container, Iterable, Iterator
 from typing import Any, Final, NamedTuple
@@ -119,7 +117,7 @@ def _check_effect(effect: RawEffect, version: int) -> None:
         raise Corrupt(f"a log entry has an effect of the unknown kind {kind}", "A newer RewindDB may have written it.")
     types = EFFECT_TYPES[kind].item_types
     is_allowed = kind != PUT_ROWS or version == PACKED_FORMAT_VERSION
-    if not is_allowed or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types)):
+    if not is_allowed or len(effect) <= len(types) or not all(map(isinstance, effect[1:], types, strict=False)):
         raise Corrupt(f"a log entry has a malformed effect {Kind(effect[0]).name}")
 
 

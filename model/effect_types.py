@@ -48,7 +48,7 @@ class Kind(IntEnum):
     DELETE_SYSTEM = 41
 
 
-EFFECT_TYPES: Final[dict[object, type["NamedEffect"]]] = {}  # by kind
+EFFECT_TYPES: Final[dict[object, type[NamedEffect]]] = {}  # by kind
 
 
 @dataclass_transform(frozen_default=True)

@@ -6,8 +6,6 @@ the rows, so hiding changes no state from there on.
 The list holds keyed hashes of primary keys. Their secret is stored with them, since a vault must be enough to apply it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 from itertools import compress

@@ -18,8 +18,6 @@ messages and the path (backtrace) of the failing term. `RewindError` and its sub
         └── ReqlPermissionError            6000000
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import ClassVar, Final
 

@@ -5,8 +5,6 @@ marks that reorder text. All printed lines must pass through this module. The es
 valid.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ cache or a batch of rows would use many times the memory that it accounts for. `
 Code that keeps the results of `orjson.dumps` has to call `compact_copy`.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 MAX_COPIED_BYTES: Final = 1 << 20  # the excess of a larger text is pages that were never touched, which take no memory

@@ -7,8 +7,6 @@ the table has not, although it has the index that the constraint needs.
 Invariant: a request that lifts a constraint updates the record in the same log entry. Additions may follow later.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Table

@@ -1,7 +1,5 @@
 """The features that RethinkDB or the previous release lacks, as errors name them. See `app/feature_gate`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 ATOMIC_QUERIES: Final = "atomic queries"

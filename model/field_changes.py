@@ -3,8 +3,6 @@
 Objects with `$reql_type$` (times, binaries, geometry) are single values.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -4,8 +4,6 @@ Fields have dotted names such as `address.city`, or `items.0.price` within an ar
 `FieldSelection.merge`, which takes the selected fields from one version of a row and all others from another.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from typing import Any, Final

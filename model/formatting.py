@@ -1,7 +1,5 @@
 """Formats counts, sizes, durations and times for messages, and parses durations."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, datetime
 from typing import Final

@@ -1,7 +1,5 @@
 """The interface between the compiler of index functions and the storage layer, so that neither imports the other."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -3,8 +3,6 @@
 This module handles syntax only. Calendar validation is in `pseudo_time`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from functools import lru_cache

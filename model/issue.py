@@ -1,7 +1,5 @@
 """An issue: a problem that needs an operator's attention, listed in `current_issues`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 from uuid import UUID, uuid5

@@ -6,8 +6,6 @@ and an encoder cannot be interrupted. Callers that may produce such values enabl
 The check takes time proportional to the datum's memory, not to its text.
 """
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 from typing import Final
 

@@ -9,8 +9,6 @@ A kept table is not in `Catalog.tables`, so no query sees it. Code that copies o
 ID can be live, dropped and live again. `backup/service/kept_tables` decides what is kept, and for how long.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any

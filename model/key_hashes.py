@@ -1,7 +1,5 @@
 """The 32-bit hash of a row's table and key, by which key filters and erasures rule out most rows quickly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from itertools import repeat
 from zlib import crc32

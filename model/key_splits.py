@@ -3,8 +3,6 @@
 Keys are assumed to be uniformly distributed. If they are not, the subranges differ in size but remain correct.
 """
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Final
 

@@ -12,8 +12,6 @@ Invariant: no key is a prefix of another, so a key can be followed by any suffix
 lies in one `prefix_range`. Unlike in RethinkDB, index keys are never truncated.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any, Final
 

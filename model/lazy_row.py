@@ -9,8 +9,6 @@ Invariant: the locations come from msgspec's parser, and a cached row is used on
 computed here, and no write has to invalidate anything.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum, auto
@@ -334,4 +332,4 @@ def differing_fields(names: Fields, old: bytes, new: bytes) -> Collection[str]:
         before, now = split(old), split(new)
     except UNDECODABLE:
         return names
-    return list(compress(names, map(ne, map(before.get, names), map(now.get, names))))
+    return list(compress(names, map(ne, map(before.get, names), map(now.get, names), strict=True)))

@@ -1,7 +1,5 @@
 """An address on which a port listens."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """Name-based UUIDs for `r.uuid(text)`, in RethinkDB's namespace so that both give the same result."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Final
 

@@ -10,8 +10,6 @@ geometry, which may be before the object). Here a geometry sorts after every obj
 Invariant: `compare`, `sort_key`, `hashable_key` and the key bytes of `model.keys` always agree (tests/laws).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import compress, count, repeat
 from operator import eq

@@ -23,8 +23,6 @@ Catalog effects carry no mark. They are preceded by the deletion of a system doc
         what        optional: [change, what, name] of an object outside the catalog, such as a branch, or []
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Sequence

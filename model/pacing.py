@@ -6,17 +6,14 @@ A function that walks a value takes the yield point as its argument `pace`. A te
 not be suspended passes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import chain, islice
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 STEP_ITEMS: Final = 64
 MIN_STEPWISE_ITEMS: Final = 16
 RUN_ITEMS: Final = 4096  # sorted in one call
 
-T = TypeVar("T")
 MaybeYield = Callable[[], object]
 
 
@@ -24,14 +21,14 @@ def never_yield() -> None:
     """The `MaybeYield` of code that does not run in a fiber."""
 
 
-def paced(items: Iterable[T], maybe_yield: MaybeYield) -> Iterator[T]:
+def paced[T](items: Iterable[T], maybe_yield: MaybeYield) -> Iterator[T]:
     for number, item in enumerate(items, 1):
         yield item
         if number % STEP_ITEMS == 0:
             maybe_yield()
 
 
-def stepwise(items: Collection[T], pace: MaybeYield) -> Iterable[T]:
+def stepwise[T](items: Collection[T], pace: MaybeYield) -> Iterable[T]:
     """Like `paced` for an array or object, without a cost per item.
 
     All but the smallest pass a yield point, so that 30 arrays of 30 arrays of 30 numbers yield too.
@@ -39,14 +36,14 @@ def stepwise(items: Collection[T], pace: MaybeYield) -> Iterable[T]:
     return items if len(items) < MIN_STEPWISE_ITEMS else chain.from_iterable(_steps(items, pace))
 
 
-def _steps(items: Collection[T], pace: MaybeYield) -> Iterator[Iterator[T]]:
+def _steps[T](items: Collection[T], pace: MaybeYield) -> Iterator[Iterator[T]]:
     rest = iter(items)
     for _ in range(0, len(items), STEP_ITEMS):
         pace()
         yield islice(rest, STEP_ITEMS)
 
 
-def paced_sort(items: Sequence[T], key: Callable[[T], Any], maybe_yield: MaybeYield) -> list[T]:
+def paced_sort[T](items: Sequence[T], key: Callable[[T], Any], maybe_yield: MaybeYield) -> list[T]:
     """Returns `sorted(items, key=key)`."""
     if len(items) <= STEP_ITEMS:
         return sorted(items, key=key)

@@ -4,8 +4,6 @@ The format is a Zstandard frame, with its content size, of MessagePack [[key, ..
 checked against a limit before decompression.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

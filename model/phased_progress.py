@@ -1,7 +1,5 @@
 """Turns the progress of a job's phases into one percentage that never goes back."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -5,8 +5,6 @@ Use this module wherever the text itself is visible to users. JSON that a driver
 pretty printer drops the indentation around binaries.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

@@ -7,8 +7,6 @@ Tables are identified by ID. A restore that copies a table allocates a new one, 
 table (`model/kept_tables`) keeps both.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 from typing import Final

@@ -4,8 +4,6 @@ Invariant: `data` is normalized to RethinkDB's form (padded, in CRLF-separated l
 have equal text.
 """
 
-from __future__ import annotations
-
 import binascii
 import re
 import string

@@ -3,8 +3,6 @@
 Only field names and types are checked here. Coordinates are validated where a geometry is created or used.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.datum_types import PTYPE_KEY, expect

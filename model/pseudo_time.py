@@ -5,8 +5,6 @@ RethinkDB uses Boost for calendar operations, so those have Boost's limits: year
 to +14:00. A time that needs no calendar may lie outside them.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable

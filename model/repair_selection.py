@@ -6,8 +6,6 @@ Invariant: a selector that is absent selects everything, so one that is empty is
 repair, and finds nothing, sends `tables: []` or `key: null`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -4,8 +4,6 @@ Invariant: a row is selected only if none of its versions belongs to somebody el
 missing or null belongs to nobody, so that a row is still found after a bad write has removed the field.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -53,7 +51,7 @@ class Condition(Struct, frozen=True):
         table, field, typed = found.groups()
         try:
             value = d.parse_json(typed)
-        except (ValueError, ReqlError):
+        except ValueError, ReqlError:
             value = None
         if re.fullmatch(r"-?\d{16,}", typed) and value != int(typed):
             value = None  # as a number, it would be rounded to that of another customer
@@ -90,7 +88,9 @@ def parse_conditions(given: Iterable[Any]) -> tuple[Condition, ...]:
     for item in given:
         if not item or not isinstance(item, str | dict):
             raise BadSetting('`where` takes texts such as "tenant_id=t7", or objects such as {"tenant_id": "t7"}.')
-        found += [Condition.parse(item)] if isinstance(item, str) else map(Condition.of, item, item.values())
+        found += (
+            [Condition.parse(item)] if isinstance(item, str) else map(Condition.of, item, item.values(), strict=True)
+        )
     if len(found) > MAX_CONDITIONS:
         raise BadSetting(f"`where` takes up to {MAX_CONDITIONS} conditions.")
     return tuple(dict.fromkeys(found))

@@ -3,8 +3,6 @@
 Any server can compute the digest, so only rows that differ are sent over the network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

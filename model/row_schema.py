@@ -3,8 +3,6 @@
 Invariant: a schema reads no URL or file, and checks a row in time that is linear in the row's size.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache, partial
 from typing import Any, Final
 
@@ -65,7 +63,7 @@ class RowSchema:
             if self._is_valid(value := _decode_row(row)):
                 return None
             violation = self._root.explain(value, len(row))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return "at `/`: the row is nested too deeply to be checked"
         return "at `/`: the row does not match the schema" if violation is None else _describe(violation)
 

@@ -4,15 +4,11 @@ The storage calls `SCAN_PAUSE` between the steps of such a scan, and then return
 began. In a fiber it yields, and elsewhere it does nothing. Code that needs something else uses `with_pause`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.model.errors import Overloaded
-
-T = TypeVar("T")
 
 
 class LongScan(Overloaded):
@@ -31,7 +27,7 @@ def give_up() -> None:
 SCAN_PAUSE: Final[ContextVar[Callable[[], object]]] = ContextVar("scan_pause", default=keep_going)
 
 
-def with_pause(pause: Callable[[], object], read: Callable[..., T], *arguments: Any) -> T:
+def with_pause[T](pause: Callable[[], object], read: Callable[..., T], *arguments: Any) -> T:
     token = SCAN_PAUSE.set(pause)
     try:
         return read(*arguments)

@@ -4,8 +4,6 @@ Invariant: following a hint keeps the rule. A similar keyword usually means some
 its place, so one is suggested only for a typing error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

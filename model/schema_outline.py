@@ -1,7 +1,5 @@
 """Parses a table's JSON Schema, and refuses what the library would ignore or take too long for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 from urllib.parse import unquote
@@ -139,7 +137,7 @@ class Outline:
             raise invalid_schema(place, f"a reference must begin with `#/`, or be one of {allowed}")
         try:
             return resolve(self._root, reference)[1]
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             raise invalid_schema(place, f"`{shorten(reference)}` does not exist") from None
 
     def _count(self, value: Any, weight: int) -> None:

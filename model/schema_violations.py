@@ -5,12 +5,10 @@ module descends through the schema itself, and only asks the library whether a v
 taken apart without asking, which would otherwise validate it again at every level.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 import msgspec
@@ -23,7 +21,6 @@ LARGE_BYTES: Final = 16 << 10
 CHUNK_VALUES: Final = 256  # elements or fields that are validated together
 MAX_SHOWN_CHOICES: Final = 10
 
-Key = TypeVar("Key", int, str)
 IsValid = Callable[[Any], bool]
 
 _MESSAGES: Final = {  # of the keywords that have no subschemas
@@ -336,7 +333,7 @@ class Subschema:
         return Violation((), pointer((*self._place, keyword)), message, value)
 
 
-def _suspects(
+def _suspects[Key: (int, str)](
     values: Any, keys: Iterable[Key], size: int, are_valid: Callable[[Sequence[Key]], bool]
 ) -> Iterator[tuple[Key, int]]:
     """Yields the keys and sizes of a collection's values that are invalid, or too large to validate twice."""

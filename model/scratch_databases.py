@@ -3,8 +3,6 @@
 They are not user data: anything that describes or restores a point in time must exclude them.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Database

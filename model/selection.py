@@ -3,8 +3,6 @@
 Names are validated here, so that no other code has to handle dots, slashes or system tables.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Shortens long texts for display."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 from typing import Final

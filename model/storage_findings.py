@@ -1,7 +1,5 @@
 """What a server knows about the soundness of its storage. It stores this, and reports it to the other members."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from msgspec import Struct

@@ -10,8 +10,6 @@ Invariant: a document counts only in the cluster whose ID it holds. A successor 
 to the fork. A restore, a branch or a copy does not.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from itertools import pairwise
 from typing import Final

@@ -15,8 +15,6 @@ Invariant: the stored state applies only to the cluster whose ID it holds. A sta
 the document of the cluster that it comes from, and is never stopped by it.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal, NamedTuple
 
 from msgspec import Struct

@@ -3,8 +3,6 @@
 Input sizes are capped so that a suggestion takes about a millisecond, whatever the number and length of the names.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final

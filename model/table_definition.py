@@ -5,8 +5,6 @@ Code that copies, compares or describes a table of a catalog uses `TableDefiniti
 Only the code that enforces a constraint needs its stored form, `model/constraints`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypedDict

@@ -4,8 +4,6 @@
 such as a request ID and an end user. They are stored with its writes, and are no part of its shape.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

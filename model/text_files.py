@@ -4,8 +4,6 @@ Notepad, PowerShell and spreadsheets write a BOM, which is not part of the text.
 without a BOM that is not UTF-8 is rejected, with the line number.
 """
 
-from __future__ import annotations
-
 import codecs
 from pathlib import Path
 from typing import Final

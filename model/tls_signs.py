@@ -1,7 +1,5 @@
 """Recognizes TLS input, and reads the errors of TLS, for the driver port and the cluster port."""
 
-from __future__ import annotations
-
 TLS_CIPHERS = "EECDH+AESGCM"  # for TLS 1.2; the default of RethinkDB, so every driver has them
 
 

@@ -3,8 +3,6 @@
 In a cluster, a soft write continues with its next batch while the earlier ones are replicated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 Done = Callable[[Exception | None], None]

@@ -4,8 +4,6 @@ Code that decodes external bytes must catch all of them. msgspec has its own cla
 errors for invalid UTF-8 and excessive nesting.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

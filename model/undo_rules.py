@@ -16,8 +16,6 @@ For example, a targeted write has changed a price from 10 to 0. Three values dec
     10      0      10            10    nothing to do
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Flag, auto

@@ -3,8 +3,6 @@
 A query that is kept counts as a later write for the older ones, which may then have to be kept as well.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 

@@ -4,8 +4,6 @@ A leading `~` means the home directory, whether the path comes from a setting, a
 the shell, which does not expand it after a quote or `=`.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -5,8 +5,6 @@ wins, and the default is to deny, except for HISTORY. The system database does n
 do not apply to the tables that a restore is still building (`scratch_databases`).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgspec

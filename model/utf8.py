@@ -3,8 +3,6 @@
 Strings in datums are always valid UTF-8, because bytes become text only here or in a JSON parser.
 """
 
-from __future__ import annotations
-
 from rewinddb.model.errors import ReqlQueryLogicError
 
 _SMALLEST = {2: 0x80, 3: 0x800, 4: 0x10000}

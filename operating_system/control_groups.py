@@ -3,8 +3,6 @@
 A cgroup is also bound by its ancestors' limits, so all of them are considered, from the innermost outwards.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

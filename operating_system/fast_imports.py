@@ -1,7 +1,5 @@
 """Keeps the garbage collector out of the imports with which a process starts."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

@@ -8,12 +8,10 @@ without more clients. Queued changes double it too, so the leader of a cluster p
 follower. Only near its memory limit does it transfer its leadership for that.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 THRESHOLDS: Final = (50_000, 5, 200)  # a generation 1 collection scans 250,000 objects of a large query in 10 ms
 MAX_UNFROZEN: Final = 10_000  # objects; fewer are scanned again, so that a quiet process freezes nothing
@@ -24,8 +22,6 @@ DOUBLED_TICKS: Final = 60  # for which the heap must stay doubled, since a large
 MAX_TRANSFER_TICKS: Final = 30
 URGENT_MEMORY_SHARE: Final = 0.9  # of the memory limit
 LARGE_MESSAGE_BYTES: Final = 256 << 10
-
-T = TypeVar("T")
 
 
 def _count_unfrozen() -> int:
@@ -78,7 +74,7 @@ class GarbageCollector:
         gc.freeze()
         self._has_frozen = True
 
-    def decode_acyclic(self, decode: Callable[[bytes], T], encoded: bytes) -> T:
+    def decode_acyclic[T](self, decode: Callable[[bytes], T], encoded: bytes) -> T:
         """Returns `decode(encoded)`, which must have no cycles. The objects of a large result are frozen unscanned.
 
         For the definitions of 3,000 tables, the scans would take three times as long as decoding their JSON.

@@ -1,7 +1,5 @@
 """TCP keepalive for connections to database servers. Without it, a wait for a host that has vanished never ends."""
 
-from __future__ import annotations
-
 import socket
 from typing import Final
 

@@ -4,8 +4,6 @@ Invariant: connections never take the last descriptors. The log, the storage eng
 server has to stop if they get none.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

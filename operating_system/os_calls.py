@@ -4,8 +4,6 @@ Operating systems differ in how to make a file durable and in which clock keeps 
 needs either must use this module.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import mmap

@@ -3,8 +3,6 @@
 Root keeps its own identity while it works, because a key file may be readable only by root.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import stat

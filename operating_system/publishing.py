@@ -6,8 +6,6 @@ a killed one left. It has rows or keys, so only its owner can read it. What root
 the destination's directory.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

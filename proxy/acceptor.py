@@ -7,8 +7,6 @@ After an unexpected error, such as running out of memory, the event loop silentl
 detects this and falls back to explicit accepts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import select
@@ -140,7 +138,7 @@ class Acceptor:
         for _ in range(MAX_ACCEPTS_PER_EVENT):
             try:
                 connection, _ = listening.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 log.error("cannot accept connections: %s", error)

@@ -4,8 +4,6 @@ Invariant: a leaked credential cannot be used to log in, and an unknown user get
 password has the default iteration count.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac
@@ -14,14 +12,11 @@ from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.users import StoredCredential, StoredKeys
 from rewinddb.operating_system.os_calls import monotonic_seconds
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 DEFAULT_ITERATIONS: Final = 4096  # as in RethinkDB; also reported for unknown users
 _SALT_BYTES: Final = 16
@@ -212,7 +207,7 @@ class LoginThrottle:
             del self._failures[min(oldest, key=lambda old: self._failures[old].count)]
 
 
-def _lru_put(table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
+def _lru_put[K, V](table: OrderedDict[K, V], key: K, value: V, limit: int) -> None:
     table[key] = value
     table.move_to_end(key)
     if len(table) > limit:

@@ -3,8 +3,6 @@
 Invariant: a connection is registered from its first byte to its last, so limits and system tables cover all of them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import os

@@ -4,8 +4,6 @@ It is an asyncio protocol, so the event loop calls it directly, or through a `Tl
 executes the session's actions and pauses reading while it holds input that it cannot process yet.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -16,8 +16,6 @@ Otherwise a refusal that passes, as during an abandoned leadership transfer, wou
     retries       1 runs, and deletes the row      1 runs, then 2
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ The reactor serves all readable connections before timers and accepts. Input rec
 of an iteration is therefore queued, and each iteration processes a few milliseconds of that queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -3,8 +3,6 @@
 The client is admitted only after that server has accepted the password. Nothing after the handshake is relayed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

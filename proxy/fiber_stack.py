@@ -5,8 +5,6 @@ delivers socket events, it keeps them in about 16 KB of its stack, which it read
 callbacks change. A fiber that a timer has started would occupy those addresses, and crash when it used a socket.
 """
 
-from __future__ import annotations
-
 import ctypes
 from collections.abc import Callable
 from typing import Any, Final

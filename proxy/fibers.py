@@ -7,13 +7,11 @@ sockets and timers are served in between.
 Invariant: a fiber is resumed only from outside all fibers. A fiber woken by another one resumes in the next iteration.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from greenlet import getcurrent, greenlet
 from twisted.internet import defer
@@ -44,7 +42,6 @@ from rewinddb.reql.context.responses import (
 
 log = logging.getLogger("rewinddb.proxy")
 
-T = TypeVar("T")
 
 SLICE_S: Final = 0.001  # doubling this delays a get beside a scan by 0.5 ms and does not speed up the scan
 OVERRUN_SLICES: Final = 10
@@ -215,7 +212,7 @@ class FiberPool:
         fiber.work = work
         self._continue(fiber)
 
-    def run_task(self, work: Callable[[], T]) -> defer.Deferred[T]:
+    def run_task[T](self, work: Callable[[], T]) -> defer.Deferred[T]:
         """Runs an internal task in a fiber, so that it can block. The Deferred fires with its result."""
         answer: defer.Deferred[T] = defer.Deferred()
 
@@ -269,7 +266,7 @@ class FiberPool:
 
         try:
             return self.wait_for(begin, timeout_s)
-        except (Interrupted, WaitTimeout):
+        except Interrupted, WaitTimeout:
             if isinstance(deferred, defer.Deferred):
                 deferred.cancel()
             raise

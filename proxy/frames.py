@@ -9,8 +9,6 @@ A request body is copied once from the socket's data. Response items are already
 parsed.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from itertools import takewhile

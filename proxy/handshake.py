@@ -12,8 +12,6 @@ with the magic number, and queries directly after its last message; leftover byt
 Invariant: at most 2048 bytes are buffered per message, and an unknown user is indistinguishable from a wrong password.
 """
 
-from __future__ import annotations
-
 import binascii
 import hashlib
 import hmac

@@ -3,8 +3,6 @@
 Recording must take less than a microsecond, since most queries take only tens of microseconds.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import accumulate

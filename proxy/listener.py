@@ -6,8 +6,6 @@ A port can be shared with other processes: a new connection is either served her
 from it. A server may also receive listening sockets that another process opened.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections.abc import Callable, Sequence

@@ -8,8 +8,6 @@ than an outdated one passes one of these checks, so an old password gains nothin
 A member that has not reached a leader since it started may have missed any number of changes. It admits only `admin`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, Protocol
 from weakref import WeakValueDictionary

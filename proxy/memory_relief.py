@@ -7,8 +7,6 @@ stalled feed keeps.
 Among the cursors, those that have been idle longest go first, since their clients have probably abandoned them.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from functools import partial

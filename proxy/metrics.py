@@ -3,8 +3,6 @@
 Values are read from existing state at scrape time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric

@@ -3,8 +3,6 @@
 When in doubt, a query is assumed to write, to need the leader and to need current data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
@@ -82,7 +80,7 @@ def view_of(body: bytes) -> str | None:
     """Returns the option `view` if it is a string. The evaluator reports a malformed query."""
     try:
         return msgspec.json.decode(_queries.decode(body)[2]["view"], type=str)
-    except (msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError):
+    except msgspec.DecodeError, KeyError, RecursionError, UnicodeDecodeError:
         return None
 
 

@@ -7,8 +7,6 @@ if earlier writes were applied.
 also catches loops that never call the scheduler.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterable

@@ -4,8 +4,6 @@ Database, table and field names are always logged, since they identify the query
 query that may contain a secret, such as a password or an `r.http` request. Client input is escaped and truncated.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import math
@@ -97,7 +95,7 @@ class QueryLog:
         """The end of a slow query's line. It names a field only if `logged` does, since a key may be data."""
         try:
             found = suggest_index(body)
-        except (ReqlError, LookupError, TypeError):
+        except ReqlError, LookupError, TypeError:
             return ""
         if found is None or self._catalog is None or not all(name in logged for name in found.path):
             return ""
@@ -120,7 +118,7 @@ class QueryLog:
             query = parse_query(body)
             shows_data = self._shows_data and not may_hold_secret(query)
             text = query_text(query[1], _literal if shows_data else redact)
-        except (ReqlError, LookupError, TypeError):
+        except ReqlError, LookupError, TypeError:
             return f"a malformed query of {len(body)} bytes"
         return text if len(text) <= MAX_CHARACTERS else text[:MAX_CHARACTERS] + "..."
 

@@ -10,8 +10,6 @@ fiber. Only then is it visible to the rest of the server.
                   └──► None ──► adopt ──► run in a fiber ──► answered, or a promise, then answered
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.errors import ReqlError

@@ -8,8 +8,6 @@ A read is throttled only if it is long, its client is on this machine, other cli
 thread has been waiting for a CPU.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

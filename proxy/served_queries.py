@@ -3,8 +3,6 @@
 Invariant: nothing is retried here. A query that cannot run is answered with NotLeader, and its sender retries it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from functools import cached_property

@@ -1,7 +1,5 @@
 """The server states reported by health probes."""
 
-from __future__ import annotations
-
 from enum import Enum
 
 

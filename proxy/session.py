@@ -18,8 +18,6 @@ Changefeeds do not count toward the limit, since they wait indefinitely. A large
 since nothing else slows its client down.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass

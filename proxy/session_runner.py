@@ -6,8 +6,6 @@ Invariant: an unexpected error in one connection closes that connection. It neit
 applying the log, nor leaves a request without a response.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from collections.abc import Callable

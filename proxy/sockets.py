@@ -1,7 +1,5 @@
 """Opens the sockets of a port: one for each of its addresses, all with the same port number."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import socket

@@ -4,8 +4,6 @@ pyOpenSSL's methods check their arguments and allocate a buffer for each call. F
 response they take 5 microseconds, and the same four calls of OpenSSL take 2 through its private attributes.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from OpenSSL import SSL

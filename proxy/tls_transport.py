@@ -10,8 +10,6 @@ asyncio's own TLS would use the system's OpenSSL, whose handshakes can take twic
 certificates differ from those of the HTTP port.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Any, Protocol

@@ -5,8 +5,6 @@
 The session keys never leave this process. Decrypted data is relayed in order, with back-pressure in both directions.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable

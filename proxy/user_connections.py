@@ -3,8 +3,6 @@
 A connection counts toward its user's limit from login to close, whichever server process serves it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 No user can take so many slots that others get none, and some are reserved for `admin`.
 """
 
-from __future__ import annotations
-
 from collections import Counter, OrderedDict
 from collections.abc import Mapping
 from functools import partial

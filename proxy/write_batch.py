@@ -3,8 +3,6 @@
 That costs less CPU time than alternating between Python and the kernel, and the feeds of a connection share one write.
 """
 
-from __future__ import annotations
-
 from typing import Protocol
 
 

@@ -1,7 +1,5 @@
 """The core components of a server, which features such as backups, branches and alerts are built on."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -8,12 +8,9 @@ speed they use LZ4 or no compression: on two busy cores, 200,000 rows of 1 KB ta
 with LZ4 and 2.7 s with the engine's Zstandard.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import deque
 from collections.abc import Iterable, Sequence
-from itertools import starmap
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -103,7 +100,7 @@ def _put(writer: Any, table_id: int, prefix: bytes, keys: Sequence[bytes], rows:
 
 def _put_all(writer: Any, keys: Iterable[bytes], values: Iterable[bytes]) -> None:
     """Loops in C, which saves a fifth of the time of an index entry."""
-    deque(starmap(writer.__setitem__, zip(keys, values, strict=True)), maxlen=0)
+    deque(map(writer.__setitem__, keys, values, strict=True), maxlen=0)
 
 
 def _finish(writer: Any) -> None:

@@ -12,8 +12,6 @@ resizes at millions of entries. This cache never frees or grows. A hit takes 0.5
 The fingerprints of a key's slots are adjacent, so a miss takes 0.2 µs.
 """
 
-from __future__ import annotations
-
 import mmap
 from contextlib import suppress
 from typing import Final

@@ -5,8 +5,6 @@ A view's own lookup is a seek, which takes several times as long as a cached rea
 Invariant: for each view in `WrittenKeys.views`, every key that was written after it has a later version there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ A document is the MessagePack list of catalog effects that recreate the object's
 history. Loading applies the documents in key order.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import Any, Final
 

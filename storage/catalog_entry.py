@@ -6,8 +6,6 @@ Invariant: it works on a fork of the catalog, so it may take many time slices, d
 it then writes `changes` and updates its own catalog. Over further slices, it reports the effects to listeners.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from itertools import groupby

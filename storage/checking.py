@@ -4,8 +4,6 @@ The long checks are generators that yield the bytes of each small step, so that 
 StorageDamaged for damage, and another RewindError or OSError if they cannot tell.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections.abc import Generator, Iterator
@@ -42,7 +40,7 @@ STEP_ROWS: Final = 256
 DROPPED_SUFFIX: Final = " (dropped)"
 _END: Final = b"\xff"
 
-Steps = Generator[int, None, None]
+Steps = Generator[int]
 
 
 class Miscounted(StorageDamaged):

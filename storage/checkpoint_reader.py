@@ -4,8 +4,6 @@ A checkpoint is a self-contained directory at one log index, so any process may 
 It consists of hard links, which retain disk space until the directory is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import TracebackType

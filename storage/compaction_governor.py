@@ -3,8 +3,6 @@
 `compaction_sizes` has the arithmetic.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable

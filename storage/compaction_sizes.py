@@ -5,8 +5,6 @@ several hundred megabytes. So the sizes shrink with the free space, and no compa
 once more.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Sequence
 from itertools import accumulate, pairwise

@@ -6,8 +6,6 @@ all engines of a process, so `COMPACTIONS` is a singleton.
 Whoever pauses compactions must resume them. An engine that stalls or closes resumes them itself.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ Every error of the engine passes through here, whichever query, job or compactio
 which `server/integrity` confirms by reading the file again.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Final

@@ -4,14 +4,10 @@ A miss that the operating system's page cache serves takes 10 µs, and a handoff
 therefore stay on the serving thread until one of them makes it sleep, and return there once they are fast again.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable
 from time import perf_counter, thread_time
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 Usage = tuple[int, float]
 """How often a thread has blocked, and its CPU seconds."""
@@ -74,7 +70,7 @@ class DiskLatency:
         self.depth = MAX_DEPTH  # until the disk is known
         self._waits_s: list[float] = []
 
-    def timed(self, read: Callable[..., T], *arguments: Any) -> T:
+    def timed[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Runs a read on the serving thread, and notices if it waits for the disk."""
         before = None
         if self._examined_reads:

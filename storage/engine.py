@@ -6,8 +6,6 @@ atomically, and survive a crash together or not at all.
 Writes are durable only after a flush. A crash reverts the engine to its last flush, and the log is replayed from there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path

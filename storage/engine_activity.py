@@ -1,7 +1,5 @@
 """Tells a storage engine that is behind from one that hangs. Both refuse writes, but only one of them is working."""
 
-from __future__ import annotations
-
 import heapq
 from contextlib import suppress
 from typing import Final

@@ -3,8 +3,6 @@
 Together they use `RocksSettings.cache_bytes`, including after that budget is reduced.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 

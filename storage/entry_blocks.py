@@ -8,8 +8,6 @@ then stored once:
     the whole key             FF | value          an entry with a tag or a long key, or of an omitted row
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import compress
@@ -42,8 +40,8 @@ def entry_blocks(reader: CheckpointReader, index_id: int) -> Iterator[Columns]:
 
 def pack_entries(keys: Sequence[bytes], values: list[bytes]) -> Columns:
     """Returns (heads, tails) for sorted keys without the index's prefix."""
-    if keys[-1] < OMITTED and not has_long_keys(values) and all(map(bytes.endswith, keys, values)):
-        return list(map(bytes.removesuffix, keys, values)), values
+    if keys[-1] < OMITTED and not has_long_keys(values) and all(map(bytes.endswith, keys, values, strict=True)):
+        return list(map(bytes.removesuffix, keys, values, strict=True)), values
     pairs = [
         (key.removesuffix(value), value)
         if key < OMITTED and value < _WHOLE and key.endswith(value)

@@ -4,8 +4,6 @@ RocksDB does not define what a second reader of an open directory sees. The copy
 nothing writes to it. Unlike a checkpoint, it needs no flush, which could start a compaction that meets damage.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

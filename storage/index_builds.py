@@ -1,7 +1,5 @@
 """Orders the background work on secondary indexes: first the builds, then the lists of the rows that indexes omit."""
 
-from __future__ import annotations
-
 from typing import Protocol
 
 from rewinddb.model.catalog import Catalog, Index

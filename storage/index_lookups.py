@@ -5,8 +5,6 @@ next read and invalidates the lists that it may affect. To find those lists, the
 recorded per index: numbers have one length, strings a few.
 """
 
-from __future__ import annotations
-
 import marshal
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -6,8 +6,6 @@ A thread reads its keys one after the other. Large jobs therefore save CPU time,
 jobs run as keep the serving thread busy (`DiskLatency.depth`), and each takes an equal share of the unanswered keys.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -4,8 +4,6 @@ Invariant: only a table that exists has a prefix. A dropped table's key range is
 it would mistake that for the end of the data.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -4,8 +4,6 @@ RocksDB can limit the tombstones that a seek skips, but does not say how far a s
 that reaches its upper bound proves anything. So the scan guesses such bounds, and adapts their distance.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.model.errors import RewindError

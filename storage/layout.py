@@ -19,8 +19,6 @@ The rows of a table and the entries of a secondary index each form one contiguou
 delete. IDs are 4 bytes and are never reused.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 CATALOG_LOW: Final = b"c"

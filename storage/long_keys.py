@@ -8,8 +8,6 @@ The limit exists because RocksDB lists the first and last key of every file in i
 Invariant: index readers see full keys in order. Entries with the same truncated key are sorted on read.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final

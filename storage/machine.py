@@ -18,8 +18,6 @@ earlier ones are written. Until a divided one is complete, `store` is frozen. Th
 has rows appear with its last part.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
@@ -434,7 +432,7 @@ class Machine:
         if not keys:
             return True
         prefix = table.prefix
-        is_ascending = all(map(lt, keys, islice(keys, 1, None)))
+        is_ascending = all(map(lt, keys, islice(keys, 1, None), strict=False))
         if not is_ascending or not self._is_range_empty(prefix + keys[0], prefix + keys[-1]):
             return False
         self._freeze()

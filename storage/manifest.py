@@ -5,8 +5,6 @@ They need to find damage in it, to open only some of the files, and to remove fi
 It has LevelDB's log format: blocks of 32 KiB, with records of a masked CRC-32C, a length, a type and a payload.
 """
 
-from __future__ import annotations
-
 import os
 import struct
 from collections.abc import Iterable

@@ -15,8 +15,6 @@ An unapplied row is referenced from four places, each with its own purpose:
 Packed rows are unpacked only if their table is accessed before they are applied.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from typing import Any, Final

@@ -9,8 +9,6 @@ lookup without loading anything, so probes go to a secondary instance of the dat
 shares the block cache.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

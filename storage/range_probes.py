@@ -4,8 +4,6 @@ A *probe* is the absent key just after a key of the range. Its lookup loads the 
 Keys beyond the loaded blocks are unknown, so further probes are extrapolated. A wrong guess only wastes a read.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Generator, Sequence
 from itertools import pairwise

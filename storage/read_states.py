@@ -11,11 +11,9 @@ queries get one shared view. So only a query that is suspended while an entry is
 Invariant: a listed holder gets `read_from` or `fail` before the store shows any other state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from rewinddb.model.errors import ReqlError, ReqlOpFailedError
 from rewinddb.storage.engine import Engine, PinnedBytes
@@ -36,31 +34,27 @@ class _Rows(Protocol):
     def close(self) -> None: ...
 
 
-_R = TypeVar("_R", bound=_Rows)
-_R_contra = TypeVar("_R_contra", contravariant=True)
-
-
-class Holder(Protocol[_R_contra]):
-    def read_from(self, rows: _R_contra) -> None:
+class Holder[R](Protocol):
+    def read_from(self, rows: R) -> None:
         """Continues on a view, because the live store is about to leave its state."""
 
     def fail(self, error: Callable[[], ReqlError]) -> None:
         """Releases the state, which is no longer available."""
 
 
-class _Pinned(Generic[_R]):
+class _Pinned[R: _Rows]:
     """A view, and the files that it reads."""
 
     __slots__ = ("engine", "files_version", "holder_count", "rows")
 
-    def __init__(self, rows: _R, engine: Engine) -> None:
+    def __init__(self, rows: R, engine: Engine) -> None:
         self.rows = rows
         self.engine = engine
         self.files_version = engine.files_version
         self.holder_count = 0
 
 
-class ReadStates(Generic[_R]):
+class ReadStates[R: _Rows]:
     """The states that the queries of one store read. `take` returns a view of the present one.
 
     Attributes:
@@ -69,15 +63,15 @@ class ReadStates(Generic[_R]):
         stops: The log indexes that some of them wait for. The machine must write these states separately.
     """
 
-    def __init__(self, engine: Engine, applied_index: Callable[[], int], take: Callable[[], _R]) -> None:
+    def __init__(self, engine: Engine, applied_index: Callable[[], int], take: Callable[[], R]) -> None:
         self.engine = engine
-        self.unpinned: dict[Holder[_R], int] = {}
+        self.unpinned: dict[Holder[R], int] = {}
         self.stops: set[int] = set()
         self._applied_index = applied_index
         self._take = take
-        self._pinned: dict[Holder[_R], _Pinned[_R]] = {}
+        self._pinned: dict[Holder[R], _Pinned[R]] = {}
 
-    def hold(self, holder: Holder[_R], log_index: int = PRESENT) -> None:
+    def hold(self, holder: Holder[R], log_index: int = PRESENT) -> None:
         """Keeps the state after an entry until `release`. Raises LookupError for a past one that nobody holds.
 
         Until a future state is reached, the holder may read only rows that no entry up to it changes.
@@ -92,22 +86,22 @@ class ReadStates(Generic[_R]):
         else:
             raise LookupError(f"the state after log entry {log_index} is gone")
 
-    def release(self, holder: Holder[_R]) -> None:
+    def release(self, holder: Holder[R]) -> None:
         """Further calls do nothing."""
         if self.unpinned.pop(holder, None) is None and (pinned := self._pinned.pop(holder, None)) is not None:
             pinned.holder_count -= 1
             if not pinned.holder_count:
                 pinned.rows.close()
 
-    def rows_at(self, log_index: int) -> _R | None:
+    def rows_at(self, log_index: int) -> R | None:
         """The view that is held of a state, if any."""
         pinned = self._find(log_index)
         return None if pinned is None else pinned.rows
 
-    def _find(self, log_index: int) -> _Pinned[_R] | None:
+    def _find(self, log_index: int) -> _Pinned[R] | None:
         return next((one for one in reversed(self._pinned.values()) if one.rows.applied_index == log_index), None)
 
-    def _join(self, holder: Holder[_R], pinned: _Pinned[_R]) -> None:
+    def _join(self, holder: Holder[R], pinned: _Pinned[R]) -> None:
         self._pinned[holder] = pinned
         pinned.holder_count += 1
         holder.read_from(pinned.rows)
@@ -147,7 +141,7 @@ class ReadStates(Generic[_R]):
     def pinned_memory(self) -> int:
         return self.pinned_bytes().memory
 
-    def is_outdated(self, holder: Holder[_R], files_version: int | None = None) -> bool:
+    def is_outdated(self, holder: Holder[R], files_version: int | None = None) -> bool:
         """Whether its view may have memtables or files that the engine no longer had at that version, or has now."""
         pinned = self._pinned.get(holder)
         if pinned is None:

@@ -7,17 +7,13 @@ The queries that waited resume a few per loop iteration. Their backlog thus stay
 that need no disk.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Final
 
 THREADS: Final = 64  # started on demand
 MIN_RESUMED: Final = 8  # queries per loop iteration,
@@ -46,7 +42,7 @@ class ReadThreads:
     def resuming_count(self) -> int:
         return len(self._resuming)
 
-    def submit(self, job: Callable[[], T], soon: Soon, done: Callable[[T], None]) -> None:
+    def submit[T](self, job: Callable[[], T], soon: Soon, done: Callable[[T], None]) -> None:
         """Runs `job` in a thread, and then `done` with its result on the serving thread."""
         if len(self._threads) <= self._unfinished and len(self._threads) < self._max_threads:
             thread = threading.Thread(target=self._work, name="disk", daemon=True)
@@ -64,7 +60,7 @@ class ReadThreads:
             self._run(*item)
             del item  # an idle thread must not keep a query alive
 
-    def _run(self, job: Callable[[], T], soon: Soon, done: Callable[[T], None]) -> None:
+    def _run[T](self, job: Callable[[], T], soon: Soon, done: Callable[[T], None]) -> None:
         self._results.append((done, job()))
         self._wake(soon)
 

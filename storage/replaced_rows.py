@@ -6,8 +6,6 @@ The log contains only new rows. Finding an earlier version there would need a fu
 released, so this history is saved at shutdown and survives a restart.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from pathlib import Path
 from typing import Final

@@ -21,8 +21,6 @@ filters (2.9 µs without the memtable's); per range row 0.42-0.49 µs by `items`
 valid/key/value/next; an `items` call 2.4 µs; an iterator with one row and its status 3.8 µs.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

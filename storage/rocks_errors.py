@@ -1,7 +1,5 @@
 """Converts the errors of RocksDB into those of RewindDB."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 Except for FORMAT_VERSION, these settings affect performance only, never the engine's contents.
 """
 
-from __future__ import annotations
-
 import resource
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ An iterator gives up after `MAX_SKIPS` deleted keys, so that no step blocks the 
 far-reaching iterator, or searches by windows, and yields in between.
 """
 
-from __future__ import annotations
-
 import ctypes
 import time
 from collections.abc import Callable, Sequence

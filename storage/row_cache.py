@@ -14,8 +14,6 @@ as objects they would fragment the memory pools of short-lived objects, which sl
 many reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 

@@ -7,15 +7,13 @@ Invariant: a read of a table that is not in the store's catalog, or of an index 
 ReqlOpFailedError. Every query reads through a `Store`, so none can take a dropped range for the end of its data.
 """
 
-from __future__ import annotations
-
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlOpFailedError
@@ -30,8 +28,6 @@ from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
-
-_T = TypeVar("_T")
 
 
 def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
@@ -151,7 +147,7 @@ class Store(ABC):
     ) -> list[tuple[bytes, bytes]]:
         return list(islice(entries(partial(self._chunk, sindex.prefix), low, high, reverse), limit))
 
-    def _in_steps(self, read: Callable[[Store], _T]) -> _T:
+    def _in_steps[T](self, read: Callable[[Store], T]) -> T:
         """Runs a read of several steps, and repeats it if one of them yielded and the rows changed meanwhile."""
         reader = self._reader
         applied_index = reader.applied_index
@@ -162,7 +158,7 @@ class Store(ABC):
             else self._reread(read, applied_index)
         )
 
-    def _reread(self, read: Callable[[Store], _T], applied_index: int) -> _T:
+    def _reread[T](self, read: Callable[[Store], T], applied_index: int) -> T:
         """Reads one state, if possible the one after that entry."""
         with closing(self.view()) as view:
             return read(view)
@@ -329,6 +325,6 @@ class LiveStore(Store):
     def _view_closed(self) -> None:
         self.open_views -= 1
 
-    def _reread(self, read: Callable[[Store], _T], applied_index: int) -> _T:
+    def _reread[T](self, read: Callable[[Store], T], applied_index: int) -> T:
         held = self.states.rows_at(applied_index)
         return super()._reread(read, applied_index) if held is None else read(held)

@@ -1,7 +1,5 @@
 """Copies the catalog and the rows out of a damaged storage directory, without indexes and released tables."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager

@@ -19,8 +19,6 @@ may lack them, so they count only while the index `has_omitted_rows`; see `Omitt
 Restored tables are indexed faster by `sindex_bulk`. Their entry changes are *deferred* meanwhile.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from typing import Final

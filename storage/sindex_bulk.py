@@ -7,8 +7,6 @@ checkpoint taken after the build began, because the deferred changes have the la
 since. Like any unfinished build, this one starts over after a restart.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from pathlib import Path

@@ -7,8 +7,6 @@ its keys, the offsets of its values, the keys in order, and the values. A partit
 search, so every entry is written once and read once.
 """
 
-from __future__ import annotations
-
 import mmap
 import random
 from array import array

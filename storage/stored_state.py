@@ -1,7 +1,5 @@
 """Reads what a `Machine` keeps in memory about an engine. With thousands of tables, that takes long enough to yield."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rewinddb.model.catalog import Catalog

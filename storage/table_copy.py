@@ -1,7 +1,5 @@
 """Copies a table with its secondary indexes from one storage directory into another. Neither is being served."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

@@ -4,8 +4,6 @@ All tables share one set of files. A file whose keys belong to one table counts 
 such a file get their estimated compressed size, which comes from a sample of their rows and index entries.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
@@ -178,7 +176,7 @@ def _quick_chunk(
     """Returns nothing where many rows have been deleted, or for a damaged block, which the engine has then reported."""
     try:
         return with_pause(give_up, reader.scan_chunk, low, high, limit, reverse)
-    except (LongScan, StorageDamaged):
+    except LongScan, StorageDamaged:
         return [], []
 
 

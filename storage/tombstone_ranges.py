@@ -7,8 +7,6 @@ tombstones are not in files yet, and flushing a queue every 1,000 rows makes eac
 Invariant: a remembered range (a gap) contains no live key. Every write is reported here before the next read.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager

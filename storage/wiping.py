@@ -8,8 +8,6 @@ RocksDB frees a compaction's inputs only at its end, and does not report one tha
 checks for room first, and examines the files afterwards.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Collection, Mapping

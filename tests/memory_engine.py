@@ -1,7 +1,5 @@
 """The reference for `storage.engine.Engine`: a sorted dict."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext

@@ -1,7 +1,5 @@
 """A log in memory: the reference for `consensus.raftlog.Storage`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rewinddb.consensus.messages import ConfState, Entry, HardState, Snapshot, limit_entries

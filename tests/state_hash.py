@@ -1,7 +1,5 @@
 """Hashes for comparing the state of two servers."""
 
-from __future__ import annotations
-
 import hashlib
 
 from rewinddb.storage.engine import scan

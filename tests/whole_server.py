@@ -7,8 +7,6 @@ The driver and the commands block, so such a test runs in a thread while the rea
         server.ask(r.table("t").insert({}))
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

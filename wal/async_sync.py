@@ -7,8 +7,6 @@ This needs `io_submit` with `IOCB_CMD_FDSYNC` (Linux 4.18 or later). Some file s
 it; the log writer's thread then performs the syncs.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os
@@ -121,7 +119,7 @@ def open_aio_syncer(directory: Path, loop: Loop) -> AioSyncer | None:
         context.submit(operation)
         context.process_events(_MAX_EVENTS, 1, -1)
         works = results == [0]
-    except (OverflowError, ValueError, SystemError):
+    except OverflowError, ValueError, SystemError:
         works = False
     finally:
         os.close(handle)

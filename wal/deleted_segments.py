@@ -1,7 +1,5 @@
 """Finds segment files that were deleted under a running writer, and makes the remaining log usable."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -7,22 +7,18 @@ The storage engine has priority: while it cannot write its rows, the log leaves 
 be released until the engine has flushed.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.wal.files import NO_SPACE
 
 _log = logging.getLogger("rewinddb.wal")
 
 RETRY_S: Final = 0.25
-
-T = TypeVar("T")
 
 
 class DiskFullRetry:
@@ -57,7 +53,7 @@ class DiskFullRetry:
         """Whether a write that failed with `error` may be retried."""
         return self._is_enabled and isinstance(error, OSError) and error.errno in NO_SPACE and not self._ended.is_set()
 
-    def retry(self, write: Callable[[], T]) -> T:
+    def retry[T](self, write: Callable[[], T]) -> T:
         """Calls `write`, retrying while the disk is full. Raises OSError."""
         while True:
             try:

@@ -3,8 +3,6 @@
 Each method is a thin wrapper around a system call and raises its OSError.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -3,8 +3,6 @@
 Read-only, and safe to use while a server writes the log. A write in progress is left out.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress
@@ -195,7 +193,7 @@ def _effect_row(entry: EffectRow, effect: Effect, names: _Names) -> EffectRow:
 def _printable(key: bytes) -> Any:
     try:
         datum = key_from_bytes(key)
-    except (ValueError, IndexError, KeyError, RewindError):
+    except ValueError, IndexError, KeyError, RewindError:
         return f"0x{key.hex()}"
     return datum if datum is None or isinstance(datum, str | int | float | bool | list | dict) else str(datum)
 
@@ -243,7 +241,7 @@ def _verify(directory: Path, files: Files) -> VerifyReport | None:
         problems.append({"what": str(error)})
         try:
             segments = list_segments(files, directory)
-        except (Corrupt, OSError):
+        except Corrupt, OSError:
             return report
     opened = OpenedLog(directory, None, [], [], LogState(), synced)
     for segment in segments:

@@ -4,8 +4,6 @@ Invariant: entry indexes are contiguous. An index may repeat only after a `TRUNC
 the old entry; anything else is corruption.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ The server reports how far the log is committed and synced, and retains unread e
 position is kept between calls, and the directory is listed only when the open segment is exhausted.
 """
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence

@@ -17,8 +17,6 @@ cache, and later syncs skip them.
     [ok ok]     [ok BAD]    [ok ok ok]      corrupt: group 3 proves that group 2 was synced
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -22,8 +22,6 @@ prove nothing, because a power loss can preserve any subset of a group's pages.
 Each group is followed by at least a header's length of zeros, so old contents are never mistaken for the log's tail.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from enum import Enum, IntEnum

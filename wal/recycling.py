@@ -4,8 +4,6 @@ Each is offered to a retention callback, and otherwise recycled under a new name
 needed, so it is no error if somebody else has deleted one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path

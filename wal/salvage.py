@@ -15,8 +15,6 @@ Entry 42 is given up too, because Raft needs the index and term of the entry bef
 instead, there would be no plan.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Sequence

@@ -9,8 +9,6 @@ and raft_term of the preceding entry. Copies of the hard state and the membershi
 be deleted.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from pathlib import Path

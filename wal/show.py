@@ -1,7 +1,5 @@
 """Formats the output of `rewinddb log show` and `rewinddb log verify` from the results of `wal.inspection`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Measures how long the WAL's writes and syncs take, for the metrics and for a member's health."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from typing import Final
 

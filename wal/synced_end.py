@@ -11,8 +11,6 @@ A copy of a running server's directory may contain a `synced` file that is newer
 inode number to detect this: a copy is ignored unless the segment was modified after it.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from pathlib import Path

@@ -13,8 +13,6 @@ caller and synced asynchronously (`wal.async_sync`), which avoids waking a threa
 all writes where asynchronous syncs are unavailable.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

@@ -21,13 +21,12 @@ env:
 
 jobs:
   make:
-    name: make ${{ matrix.target }} (${{ matrix.python }})
+    name: make ${{ matrix.target }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11"]
         target:
           - demo test
           - check
@@ -40,10 +39,6 @@ jobs:
           - console explore IN=faults ARGS='--rounds 3 -m "extended and not alone"'
           - explore IN=faults ARGS='--rounds 3 --deployed'
           - bench SHORT=1 ONLY=all
-        include:
-          - {python: "3.12", target: demo test}
-          - {python: "3.13", target: demo test}
-          - {python: "3.14", target: demo}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -51,13 +46,13 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: deploy/constraints.txt
       - if: ${{ !startsWith(matrix.target, 'demo') }}
         uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - if: ${{ !startsWith(matrix.target, 'demo') }}
         name: Install the programs that integration tests start
         run: |
@@ -85,7 +80,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: deploy/constraints.txt
       - run: make demo test
@@ -108,7 +103,7 @@ jobs:
           path: build/raft
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - run: make explore IN=upstream RETHINKDB_SOURCE=build/rethinkdb RAFT_SOURCE=build/raft
 
   # A library's new release must not block a pull request, and the other search repeats what it has run.
@@ -127,6 +122,6 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.13"
+          python-version-file: .python-version
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make explore IN=${{ matrix.search }}

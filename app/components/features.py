@@ -1,7 +1,5 @@
 """The services that are built on the core of a server: backups, branches, erasure, migration and integrity checks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """The ports for drivers and for HTTP. `lifecycle` opens them."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What queries use besides rows: system tables, views, statistics, threads, scripts and HTTP."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

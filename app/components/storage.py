@@ -1,7 +1,5 @@
 """What a server keeps on disk: the log, the applied rows, their checkpoints, the log clock and the audit log."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

@@ -6,8 +6,6 @@ conversion, because RethinkDB's files lack every write since the first one.
 It is the leader of its own process group, which it ends when its parent closes its standard input.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from contextlib import closing

@@ -4,8 +4,6 @@ Invariant: a server starts empty, or from older data, only after it has looked f
 means. It never switches to another directory by itself.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterator

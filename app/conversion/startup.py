@@ -1,7 +1,5 @@
 """Converts RethinkDB's data directory in a child process, while this one answers probes and refuses drivers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

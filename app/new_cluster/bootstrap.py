@@ -4,8 +4,6 @@ The restore runs in a child process (`bootstrap_job`), so that the server answer
 not keep the memory. Until the vault was restored or found empty, the server stays unready and tries again.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -5,8 +5,6 @@ to the operator. The exit code is 0 if the vault was restored or is empty, and o
 creates the staging directory.
 """
 
-from __future__ import annotations
-
 import shlex
 import sys
 import time

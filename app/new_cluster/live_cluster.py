@@ -4,8 +4,6 @@ A staging server with production's file is refused while production writes. If i
 would make it the successor. So each failed attempt passes on what it has seen, until the server is restarted.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 from rewinddb.model.errors import RewindError

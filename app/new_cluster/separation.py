@@ -11,8 +11,6 @@ The directory gets new IDs before anything else changes, and every step can be r
    backup is queued, without which the log archived there could not be restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

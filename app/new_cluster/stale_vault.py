@@ -3,8 +3,6 @@
 That happens when a vault was moved, and only `backup.vaults` got the new URL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault

@@ -4,8 +4,6 @@ Invariant: the same setting finds the new cluster's writes after the next loss, 
 documents alone do not ensure that: in a copy of a vault, they name the location of the original.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from itertools import chain, count
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the status of a standby and requests its promotion, from another process on its machine."""
 
-from __future__ import annotations
-
 import fcntl
 import time
 from collections.abc import Callable, Iterator

@@ -10,13 +10,11 @@ promotion.json                   an accepted request, which a restart completes
 promoted                         the server has become ready after the promotion
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil
 from pathlib import Path
-from typing import Final, Generic, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 from msgspec import Struct
@@ -24,7 +22,6 @@ from msgspec import Struct
 from rewinddb.model.errors import Corrupt
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
 
-T = TypeVar("T")
 State = Literal["restoring", "following", "lagging", "failing", "stopped", "promoting", "promoted"]
 DIRECTORY: Final = "standby"
 
@@ -115,7 +112,7 @@ class Promotion(Struct, frozen=True):
     left_behind: str = ""
 
 
-class Record(Generic[T]):
+class Record[T]:
     """A JSON file that is replaced atomically."""
 
     def __init__(self, path: Path, kind: type[T], is_durable: bool) -> None:

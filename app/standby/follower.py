@@ -3,8 +3,6 @@
 To the restore planner, the standby is a base state at its position.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The child process of a standby. It follows the vault, and exits with code 0 once it has staged a data directory."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time
@@ -143,7 +141,7 @@ class StandbyJob:
                 files.promotion.write(promotion := self._promoter.accept(request))
             try:
                 self._promoter.complete(promotion)
-            except (RewindError, OSError):
+            except RewindError, OSError:
                 files.promotion.write(None)
                 raise
         except (RewindError, OSError) as error:

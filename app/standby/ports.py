@@ -1,7 +1,5 @@
 """What a standby answers on its ports. It has no users to log in, so it reveals only its state, numbers and vault."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final, cast
 

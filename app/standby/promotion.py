@@ -10,8 +10,6 @@ Invariant: a promotion that is recorded is completed after a crash, unless its s
 another cluster of the family has written or claimed meanwhile.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import shlex
 import shutil

@@ -4,8 +4,6 @@ A standby does not use all of its settings until it is promoted. A missing certi
 leave no cluster that accepts writes.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from dataclasses import replace

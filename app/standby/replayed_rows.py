@@ -4,8 +4,6 @@
 The standby therefore works on hard links to a checkpoint, and returns to that after a crash or a failed write.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress

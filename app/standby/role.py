@@ -1,7 +1,5 @@
 """Keeps a data directory from changing between standby and ordinary server in any way but a promotion."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from rewinddb.app.standby.files import StandbyFiles

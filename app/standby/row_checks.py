@@ -3,8 +3,6 @@
 A finding is left in `ReplayedRows.damage`, and the follower then restores the rows from the vault.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

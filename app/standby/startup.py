@@ -1,7 +1,5 @@
 """The server process of a standby, from its start until it has the data directory of an ordinary server."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import signal

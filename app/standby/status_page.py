@@ -1,7 +1,5 @@
 """The start page of a standby, which has no console. It omits error messages, since it needs no login."""
 
-from __future__ import annotations
-
 from html import escape
 from typing import Final
 

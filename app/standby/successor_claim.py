@@ -5,8 +5,6 @@ label, which is the file `vault.json` in the new cluster's directory, tells rest
 `ends_with_demotion` shows whether any write can be lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

@@ -7,8 +7,6 @@ Object stores charge for each request. A routine poll of a remote vault therefor
 its interval has passed or the log has changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace

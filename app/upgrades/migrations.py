@@ -4,8 +4,6 @@ Add one at the end of `MIGRATIONS`, and list it in docs/formats.md. While a memb
 release, its result must be readable by that release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace

@@ -5,8 +5,6 @@ two parts of 16 KB. That is harmless while they stay cached. A rewritten file ta
 that has the old one, so no more are rewritten than necessary.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections.abc import Callable

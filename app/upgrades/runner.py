@@ -4,8 +4,6 @@ Invariant: a migration is recorded only after its changes are durable, and repea
 is killed at any point therefore completes the upgrade at its next start.
 """
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 
@@ -50,5 +48,5 @@ def _recorded(directory: DataDirectory) -> int:
     """A missing or damaged record counts as none, since repeating a migration is harmless."""
     try:
         return max(int((directory.path / RECORD).read_bytes()), 0)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0

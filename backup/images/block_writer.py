@@ -3,8 +3,6 @@
 A block is reported only after it has been read back.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Final, NamedTuple

@@ -3,12 +3,10 @@
 `table_reader` combines blocks into the rows of a table.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.manifest import ImageBlock, TableImage
 from rewinddb.backup.vaults.format.prefetch import map_ahead
@@ -16,8 +14,6 @@ from rewinddb.backup.vaults.format.sealing import content_hash, decompress, open
 from rewinddb.backup.vaults.format.vault import Vault, reading
 from rewinddb.model.errors import Corrupt, UnfitArchive
 from rewinddb.model.packed_rows import decode_rows
-
-ResultT = TypeVar("ResultT")
 
 READ_AHEAD: Final = 4  # blocks fetched and decompressed while one is being used
 
@@ -65,9 +61,9 @@ def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes
     return read_content(vault, block).rows()
 
 
-def read_ahead(
+def read_ahead[ResultT](
     read: Callable[[Vault, ImageBlock], ResultT], vault: Vault, blocks: Sequence[ImageBlock], ahead: int = READ_AHEAD
-) -> Generator[ResultT, None, None]:
+) -> Generator[ResultT]:
     """Yields `read(vault, block)` for each block in order, prefetching in threads."""
     with ThreadPoolExecutor(ahead, thread_name_prefix="vault") as pool:
         try:

@@ -4,8 +4,6 @@ Invariant: the manifest is written only after every block has been read back and
 complete. A backup succeeds only if the vault still has its whole chain after that.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress

@@ -3,8 +3,6 @@
 Rows are looked up by key, so the cost depends on the number of changes and not on the size of the tables.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import closing

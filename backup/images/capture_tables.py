@@ -4,8 +4,6 @@ Each process reads, compresses and stores key ranges independently; only block n
 The resulting blocks are in key order and cover all rows.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

@@ -4,8 +4,6 @@ Rows are streamed from the chain's blocks into new ones, so this needs no server
 stays until retention deletes it.
 """
 
-from __future__ import annotations
-
 import secrets
 import time
 from contextlib import closing, suppress

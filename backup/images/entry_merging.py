@@ -1,7 +1,5 @@
 """Brings the index entries of a chain's full backup up to date, for a consolidated backup."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Callable, Iterator

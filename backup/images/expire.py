@@ -6,8 +6,6 @@ would protect it. A manifest is deleted before its blocks, and a backup before t
 backup is always complete. The next run cleans up after an interrupted deletion or backup.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress

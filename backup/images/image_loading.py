@@ -5,8 +5,6 @@ Checking the hash over all rows would prove no more and take a fifth of the time
 it (`backup/recovery/checks/verify`).
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

@@ -6,8 +6,6 @@
 Invariant: entries are a cache. They never decide what can be restored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import replace

@@ -7,8 +7,6 @@ A backup counts for retention only after all blocks of its chain have been read 
 once per block. If a later check finds damage, the backup stops counting, and no new backup builds on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Final

@@ -4,8 +4,6 @@ A process reads part of a range and returns the rest, which is split if others a
 exactly one range.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Deletes base backups by name. The incremental backups that depend on them are made full first."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from rewinddb.backup.images.consolidation import make_full
@@ -106,5 +104,5 @@ def _check_damaged(vault: Vault, image: str, manifests: Sequence[ImageManifest])
         read_manifest(vault, image)
     except UnknownKey:
         raise
-    except (UnfitArchive, NotInVault):
+    except UnfitArchive, NotInVault:
         return

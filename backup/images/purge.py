@@ -3,8 +3,6 @@
 Invariant: nothing is deleted before that backup has been read in full. Holds are honored.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import suppress

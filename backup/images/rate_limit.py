@@ -1,7 +1,5 @@
 """Limits the rate at which a base backup reads."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Final

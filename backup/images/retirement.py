@@ -8,8 +8,6 @@ writing, and the cluster can be restored from a verified backup of its own. Labe
 stay. Each location records how far its log was deleted before anything is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from functools import partial

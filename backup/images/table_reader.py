@@ -4,8 +4,6 @@ A table consists of layers (`TableImage.layers`): all its rows at some backup, t
 newest layer that has a key decides. Memory use is a few blocks per layer, whatever the size of the table.
 """
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left, bisect_right
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -8,8 +8,6 @@ A demoted or replaced cluster archives the entry that stopped it. Its workers th
 nothing, but keep watching the claims.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ are lost or damaged. One with a retention policy also gets a backup each day unl
 log expires only up to a base backup.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import defaultdict
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The services and settings that the components of the backup service share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -5,8 +5,6 @@ right after the change, and a repeated one only the first time. An expression wi
 an interval, so it keeps running through a repeated hour.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Final
 

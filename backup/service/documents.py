@@ -3,8 +3,6 @@
 Each is parsed from a row that a user wrote. Unknown fields are errors, and each message says what is allowed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path

@@ -16,8 +16,6 @@ Meanwhile, `get(["progress", key])` on one of the first four returns the `percen
 changes. It shows no row values, not even keys. `history` and `differences` are open too, within `past_access`.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import re
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Issues are derived from the current state rather than toggled by events, which could be missed.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final

@@ -1,7 +1,5 @@
 """Decides which kept tables one member has no room for, in the order of `server/data/disk_space`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import accumulate
 from math import isinf

@@ -4,8 +4,6 @@ Only the leader decides, and all members follow its log. So the whole cluster re
 no room (`kept_space`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

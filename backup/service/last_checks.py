@@ -3,10 +3,8 @@
 The fields of `vaults`, and through them `rewinddb backups`, `rewinddb status` and the console, all show this result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import Struct
 
@@ -16,8 +14,6 @@ from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import FAILED, SUCCESSFUL, JobDocument
 
 MAX_AHEAD_S: Final = 86_400.0  # a later date comes from a wrong clock
-
-JobT = TypeVar("JobT", bound=JobDocument)
 
 
 class LastCheck(Struct, frozen=True, kw_only=True):
@@ -32,7 +28,7 @@ class LastCheck(Struct, frozen=True, kw_only=True):
     newer_images: int
 
 
-def last_finished(jobs: Iterable[JobT], now_ms: int) -> JobT | None:
+def last_finished[JobT: JobDocument](jobs: Iterable[JobT], now_ms: int) -> JobT | None:
     """Returns the job that finished last, except for those that a wrong clock dated in the future."""
     finished = [(job.finished.epoch_time, job) for job in jobs if job.finished is not None]
     plausible = [pair for pair in finished if pair[0] <= now_ms / 1000 + MAX_AHEAD_S]

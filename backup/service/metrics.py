@@ -1,7 +1,5 @@
 """Prometheus metrics for backups, computed at scrape time from existing state."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from prometheus_client.core import GaugeMetricFamily

@@ -4,8 +4,6 @@ Every member retains the log that a required vault lacks, but one that was sent 
 applied entries are served, so all members return the same ones.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from itertools import count

@@ -4,8 +4,6 @@ The leader sends its summary, and announces each lease token. All members pass o
 later leader can take over at once. Followers report which vaults they can write to.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from pathlib import Path

@@ -5,8 +5,6 @@ So the leader records each listed backup in the catalog, which outlasts restarts
 backup is deleted on purpose, or is gone and no longer covered. Without a retention policy, only holds are promised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final
 

@@ -4,8 +4,6 @@ A vault from which whole backups were deleted is consistent in itself. So the po
 the listed backups, and those that the rows of `backups` or `promised_images` record.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Follows the end of the leader's log, for a job that must know what was written after its worker has read."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

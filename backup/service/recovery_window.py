@@ -3,8 +3,6 @@
 It is based on what a restore would use: the local checkpoints and each vault's latest listing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A backup must wait until such replicas have caught up, and on a proxy a restore 
 Replication is in a higher layer, so `migration/source_jobs` implements this interface, and explains its terms.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Writes the commands that reverse changes to the catalog, for `writes` and for the report of an undo."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -5,8 +5,6 @@ or leadership does, and runs missed without a leader are made up once. It moves 
 stepped back, or if it is more than a day in the future.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from typing import Final, TypedDict

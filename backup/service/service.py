@@ -7,8 +7,6 @@ on the leader, which may delegate base backups to other members.
                                                    └─► archiver ──► one worker per vault ──► vault
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Creates the backup service and registers it with the server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager

@@ -1,7 +1,5 @@
 """The backup summary for issues, metrics and the console. The leader computes it and broadcasts it every second."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

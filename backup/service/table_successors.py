@@ -1,7 +1,5 @@
 """Maps the tables of the past to those of the present, across renames, restores in place and `undrop`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from rewinddb.backup.recovery.queries.past_access import Viewer

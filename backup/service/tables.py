@@ -7,8 +7,6 @@
 A user may insert a row only with the permissions for the operation that it requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial

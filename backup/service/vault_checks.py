@@ -3,8 +3,6 @@
 A follower passes if it can write to the location and finds the same `vault.json` as the leader.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass

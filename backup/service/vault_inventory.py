@@ -3,8 +3,6 @@
 A backup counts only while a vault has it; a successful job does not prove that it still exists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ instead of the backup volume. So the vault's document holds the label that shoul
 archiver has seen it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from msgspec import UNSET

@@ -5,8 +5,6 @@ would queue behind it, and other sources of history stay untried. A probe distin
 the clients of remote stores (`stores/deadlines`).
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, Never
 
 from rewinddb.backup.stores.deadlines import PROBE_AFTER_S, PROBE_TIMEOUT_S

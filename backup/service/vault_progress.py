@@ -3,8 +3,6 @@
 A demotion and a clean shutdown use this, so that a standby or a restore gets the cluster's last write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final

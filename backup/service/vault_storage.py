@@ -1,7 +1,5 @@
 """Judges whether the storage of a vault protects the data."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from rewinddb.server.host.disks import Lifetime, Storage

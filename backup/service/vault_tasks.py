@@ -1,7 +1,5 @@
 """Runs vault tasks (verify, drill, expire, copy and others) in worker processes, and keeps the listings current."""
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -62,7 +60,7 @@ from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.documents import LogEvent, ignore_logged_failure
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, wait_unless_stalled
-from rewinddb.server.jobs.messages import Progress, ResultT, SimpleRequest
+from rewinddb.server.jobs.messages import Progress, SimpleRequest
 from rewinddb.server.jobs.queue import INTERRUPTED, RUNNING, SUCCESSFUL, Interrupted, Job
 
 log = logging.getLogger("rewinddb.backup")
@@ -379,13 +377,13 @@ class VaultTaskRunner:
         if images:
             await self._documents.change(partial(mark_expired, vault.name, images))
 
-    async def run(self, request: VaultRequest[ResultT]) -> ResultT:
+    async def run[ResultT](self, request: VaultRequest[ResultT]) -> ResultT:
         """Runs a request in a worker. Raises WorkerFailed, also if the vault hangs."""
         worker = self._context.launcher.start(request)
         kill_if_vault_hangs(self._context.launcher, worker, request.vault)
         return await self.wait_for(worker)
 
-    async def wait_for(self, worker: Worker[ResultT, Never]) -> ResultT:
+    async def wait_for[ResultT](self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""
         return await wait_unless_stalled(self._context.launcher, worker, self._context.stall_s)
 

@@ -1,7 +1,5 @@
 """Vault storage backend for Azure Blob Storage. adlfs cannot list from a name on, so listings use Azure's client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """What S3, Google Cloud and Azure share: atomic writes, directories that are name prefixes, and billed requests."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple

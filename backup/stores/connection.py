@@ -1,12 +1,10 @@
 """One client of a store, which all threads and all locations of a vault share, and how long they wait for it."""
 
-from __future__ import annotations
-
 import logging
 import random
 import threading
 from collections.abc import Callable, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.backup.stores.failures import Failure, classify
 from rewinddb.backup.stores.store import ObjectStore
@@ -14,7 +12,6 @@ from rewinddb.model.errors import RewindError
 
 log = logging.getLogger("rewinddb.backup")
 
-T = TypeVar("T")
 
 PATIENCE_S: Final = {Failure.BUSY: 420.0, Failure.DISCONNECTED: 120.0}
 """For how long a request is repeated. With the last attempt, this stays below the default `backup.stall_timeout_ms`."""
@@ -48,7 +45,7 @@ class StoreConnection:
     def __setstate__(self, state: Mapping[str, Any]) -> None:
         vars(self).update(state, _lock=threading.Lock(), _store=None)
 
-    def run(self, request: Callable[[ObjectStore], T]) -> T:
+    def run[T](self, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request once. Raises the errors of the client library."""
         with self._lock:
             if self._store is None:

@@ -4,14 +4,10 @@ A large transfer may take long on a slow link, so only writes have a fixed deadl
 response stalls for `SILENCE_S`, or when the store does not answer a small probe that runs beside it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Final, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 SILENCE_S: Final = 20.0  # the clients count it while they connect, and once they have sent the whole request
 PROBE_AFTER_S: Final = 5.0
@@ -27,7 +23,7 @@ def write_deadline_s(size_bytes: int) -> float:
     return max(WRITE_TIMEOUT_S, size_bytes / MIN_BYTES_PER_S)
 
 
-async def run_with_probe(
+async def run_with_probe[T](
     request: Awaitable[T], probe: Callable[[], Awaitable[object]], deadline_s: float | None = None
 ) -> T:
     """Awaits the request. Raises TimeoutError if a probe goes unanswered or the deadline passes."""

@@ -4,19 +4,14 @@ A file is written under a temporary name, synced and then renamed, never copied.
 parents are synced too, so that a stored object survives a power loss.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, LABEL, StoreTraits, partial_name
 from rewinddb.operating_system.os_calls import atomic_file, sync_path
-
-T = TypeVar("T")
 
 
 class DirectoryStore:
@@ -139,7 +134,7 @@ def _names(directory: str) -> list[str]:
     return _call_if_exists(scan, directory) or []
 
 
-def _call_if_exists(call: Callable[[str], T], path: str) -> T | None:
+def _call_if_exists[T](call: Callable[[str], T], path: str) -> T | None:
     """Returns `call(path)`, or None if the path does not exist.
 
     Raises OSError if the path exists but cannot be opened, which can happen briefly on a network file system.

@@ -3,8 +3,6 @@
 Every call creates a new connection. The instance that fsspec caches may be disconnected or hold outdated credentials.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """Classifies the errors of the stores' client libraries, which are optional and therefore not imported."""
 
-from __future__ import annotations
-
 import errno
 from enum import Enum, auto
 from http import HTTPStatus

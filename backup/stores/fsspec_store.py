@@ -4,8 +4,6 @@ Uses only the fsspec functions that raise when the store is unreachable: `info`,
 implements it natively.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ Listings and uploads use the JSON API. gcsfs cannot list from a name on. Its mul
 bare line feed, so that a parser can take a final carriage return for a part of the boundary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from inspect import unwrap

@@ -3,8 +3,6 @@
 On its own, s3fs sends a HEAD before each GET, and a LIST after each HEAD that finds nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

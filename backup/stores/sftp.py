@@ -4,12 +4,10 @@ The host key is checked against `known_hosts`, and a file is renamed to its fina
 On its own, sshfs would trust any server and would fall back to copying when a rename is refused.
 """
 
-from __future__ import annotations
-
 import stat
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from asyncssh import (
     HostKeyNotVerifiable,
@@ -25,7 +23,6 @@ from fsspec.asyn import sync  # type: ignore[import-untyped]
 from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, StoreTraits, partial_name
 from rewinddb.model.errors import BadSetting
 
-T = TypeVar("T")
 DEFAULTS: Final[Mapping[str, Any]] = {
     "known_hosts": (),  # asyncssh's default: the file named in ~/.ssh/config, or else ~/.ssh/known_hosts
     "keepalive_interval": 5,  # seconds; the connection is closed after four intervals without a byte from the server
@@ -54,7 +51,7 @@ class SftpStore:
         self._fs = fs
         self._sftp: SFTPClient = sync(fs.loop, lambda: fs.client.start_sftp_client(**client_options))
 
-    def _do(self, work: Callable[[SFTPClient], Awaitable[T]]) -> T:
+    def _do[T](self, work: Callable[[SFTPClient], Awaitable[T]]) -> T:
         """Runs `work` on the connection's event loop and waits for the result."""
 
         async def run() -> T:

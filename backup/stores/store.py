@@ -5,8 +5,6 @@ backups are deleted on the basis of what a listing lacks. fsspec's `exists`, `is
 absence and must not be used for this.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Final, NamedTuple, Protocol
 

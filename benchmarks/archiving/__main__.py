@@ -3,8 +3,6 @@
 `simulate` and `real` exit with 1 if a figure exceeds its limit.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path

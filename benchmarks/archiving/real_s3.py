@@ -1,7 +1,5 @@
 """Counts the requests of two real servers, one idle and one with three inserts a second, to a real S3 server."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import threading

@@ -1,7 +1,5 @@
 """An S3 bucket in memory, which stands in for s3fs and counts requests and bytes."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Callable

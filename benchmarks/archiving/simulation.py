@@ -1,7 +1,5 @@
 """Runs the real archiving worker and the server's periodic listing against `SimulatedS3`, on a simulated clock."""
 
-from __future__ import annotations
-
 import base64
 import random
 import time

@@ -6,8 +6,6 @@ measured. The result is the time from request to complete response in the best o
 if both servers return equal results.
 """
 
-from __future__ import annotations
-
 import gc
 import statistics
 import sys
@@ -136,7 +134,7 @@ def measure(servers: list[Server], query: Any, rounds: int) -> list[Cost]:
             costs, responses = zip(*(server.run(body, times) for body in bodies), strict=True)
             is_short |= costs[0].wall_s < SHORT_S
             if number:
-                best[at] = Cost(*map(min, best[at], map(sum, zip(*costs, strict=True))))
+                best[at] = Cost(*map(min, best[at], map(sum, zip(*costs, strict=True)), strict=True))
             else:  # the first round compares the results and warms the caches
                 results.append([normalize(one, has_order) for one in responses])
         if any(other != results[0] for other in results[1:]):

@@ -1,7 +1,5 @@
 """Deterministic test data for the everyday queries: a chat, sensors and a job queue."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Results must be equal on every server, so a query that selects some of many rows specifies their order.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 The rows are deterministic, so that both servers hold the same data and runs are comparable.
 """
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final

@@ -3,8 +3,6 @@
 Results must be equal on every server.
 """
 
-from __future__ import annotations
-
 from datetime import timedelta
 from typing import Any, Final
 

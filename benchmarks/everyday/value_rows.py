@@ -1,7 +1,5 @@
 """Deterministic test data for `value_queries`: website visits, and shops with areas and images."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Wrappers that change how a query is run or its result is compared."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ The table has rows of 400 bytes with random keys, two indexes and a unique one. 
 part starts a server on a copy.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Builds the large table once, and starts servers on copies of it."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

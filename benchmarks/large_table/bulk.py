@@ -4,8 +4,6 @@ Each server loads the table, builds its indexes, starts again, and dumps and upd
 indexes, so all three are plain ones here. The two take turns at each step.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

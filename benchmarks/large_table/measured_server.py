@@ -1,7 +1,5 @@
 """Measures what a task costs a server: CPU time, memory, disk space, and the waits of other clients."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

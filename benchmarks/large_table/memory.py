@@ -1,7 +1,5 @@
 """The memory of a server at rest, which must not grow with the table."""
 
-from __future__ import annotations
-
 import random
 import time
 from contextlib import ExitStack

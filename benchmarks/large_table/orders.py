@@ -1,7 +1,5 @@
 """The rows of the table `orders`. Each follows from its number, so that any result can be checked."""
 
-from __future__ import annotations
-
 import json
 import random
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """One `get` with the run option `at`, whose cost must not depend on the size of the table."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from typing import Final

@@ -1,7 +1,5 @@
 """The ways to repair an accident that hits every row."""
 
-from __future__ import annotations
-
 from statistics import median
 from typing import Final
 

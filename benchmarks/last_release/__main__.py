@@ -5,8 +5,6 @@ another table. A different result, or a different report of health after it, mak
 once, so ratios up to about 1.3 are noise.
 """
 
-from __future__ import annotations
-
 import sys
 from contextlib import ExitStack
 from pathlib import Path

@@ -3,8 +3,6 @@
 Each function yields the name and the result of a task when it has done it. Results contain no IDs or times.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Iterator

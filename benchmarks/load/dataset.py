@@ -3,8 +3,6 @@
 They are the same in every run, so that both servers get the same data and the results of queries can be checked.
 """
 
-from __future__ import annotations
-
 import random
 import string
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Compiles and runs the C programs. A run with an error or an unexpected response has no result."""
 
-from __future__ import annotations
-
 import struct
 import subprocess
 import tempfile

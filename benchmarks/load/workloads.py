@@ -4,8 +4,6 @@ Keys follow YCSB's scrambled Zipfian distribution. Writes are durable unless a l
 writes a new value, since a server may skip a row that stays the same.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tempfile

@@ -4,8 +4,6 @@ POSTGRES_BIN and MONGO_BIN name the directories of the other systems' programs. 
 take turns, and medians are reported. A figure includes the commands, and the work that a bulk job defers.
 """
 
-from __future__ import annotations
-
 import os
 import statistics
 import tempfile
@@ -16,7 +14,7 @@ from contextlib import closing
 from importlib import import_module
 from pathlib import Path
 from random import Random
-from typing import Final, TypeVar
+from typing import Final
 
 import click
 
@@ -29,7 +27,6 @@ from benchmarks.tables import print_columns, print_row
 OTHERS: Final = {"PostgreSQL": "POSTGRES_BIN", "MongoDB": "MONGO_BIN"}
 QUERIES: Final = 1000
 SCANS: Final = 3
-T = TypeVar("T")
 
 
 class Round:
@@ -47,7 +44,7 @@ class Round:
             if self._system.cpu_s() - before_s < IDLE_CPU_SHARE * IDLE_PERIOD_S:
                 return before_s
 
-    def _measure(self, job: str, unit: str, work: Callable[[], T], times: int = 1, *, is_bulk: bool = False) -> T:
+    def _measure[T](self, job: str, unit: str, work: Callable[[], T], times: int = 1, *, is_bulk: bool = False) -> T:
         self._idle_cpu_s()
         before_s = self._system.cpu_s()
         result = work()
@@ -59,7 +56,7 @@ class Round:
         )
         return result
 
-    def _per_row(self, job: str, work: Callable[[], T], *, is_bulk: bool = True) -> T:
+    def _per_row[T](self, job: str, work: Callable[[], T], *, is_bulk: bool = True) -> T:
         return self._measure(job, "µs per row", work, is_bulk=is_bulk)
 
     def load(self) -> None:

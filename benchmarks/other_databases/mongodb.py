@@ -1,7 +1,5 @@
 """MongoDB, as a replica set of one, which keeps a log. The variable MONGO_BIN names the directory of its programs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """PostgreSQL, with each row in one `jsonb` column. The variable POSTGRES_BIN names the directory of its programs."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

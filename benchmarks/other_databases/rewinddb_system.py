@@ -1,7 +1,5 @@
 """RewindDB, through its command line and the official driver."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -1,14 +1,12 @@
 """What each measured system provides, and the processes that it runs."""
 
-from __future__ import annotations
-
 import subprocess
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import click
 import psutil
@@ -20,10 +18,9 @@ from integration.kit.clusters import free_port
 
 HOST: Final = "127.0.0.1"
 START_S: Final = 120
-T = TypeVar("T")
 
 
-def when_ready(ask: Callable[[], T], refusal: type[Exception]) -> T:
+def when_ready[T](ask: Callable[[], T], refusal: type[Exception]) -> T:
     """Repeats a request to a server that is starting."""
     until_s = time.monotonic() + START_S
     while time.monotonic() < until_s:

@@ -1,7 +1,5 @@
 """The rows that all systems load: support tickets of about 900 bytes. Each follows from its number."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

@@ -4,8 +4,6 @@ For each size, one server is loaded once, and the parts run on it in turn. All p
 only ratios carry over to other machines. CPU times cover the command, the server and their children.
 """
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The first base backup, the second one after 1 % of the rows have changed, and their consolidation."""
 
-from __future__ import annotations
-
 import random
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The latency of a client's queries while the server does other work."""
 
-from __future__ import annotations
-
 import multiprocessing
 import random
 import time

@@ -1,7 +1,5 @@
 """The server that all parts measure: one table of rows of about 1 KB, written through the log, and one vault."""
 
-from __future__ import annotations
-
 import random
 import threading
 import time

@@ -1,7 +1,5 @@
 """How fast a new member copies the database while the leader serves queries, and what that does to their latency."""
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ Times are medians, taken through the driver, since starting a command would take
 times are means. Memory is the peak resident size of the job's worker process.
 """
 
-from __future__ import annotations
-
 import itertools
 import statistics
 import threading

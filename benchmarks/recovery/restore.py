@@ -1,7 +1,5 @@
 """The recovery time of a table, with and without indexes: into a new directory, and into the running server."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import time

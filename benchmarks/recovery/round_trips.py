@@ -1,11 +1,9 @@
 """The round trips for which a restore of many small tables waits, in a vault that answers each request late."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from itertools import pairwise
-from typing import Final, TypeVar
+from typing import Final
 
 from rethinkdb import r
 
@@ -20,8 +18,6 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 TABLES: Final = 100
 LATENCY_S: Final = 0.15
 
-T = TypeVar("T")
-
 
 class SlowVault(Vault):
     def __init__(self, url: str, latency_s: float = LATENCY_S) -> None:
@@ -30,7 +26,7 @@ class SlowVault(Vault):
         super().__init__(url)
         self.traits = self.traits._replace(is_local=False)
 
-    def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
+    def _try[T](self, what: str, request: Callable[[ObjectStore], T]) -> T:
         self.starts_s.append(time.monotonic())
         time.sleep(self._latency_s)
         return super()._try(what, request)

@@ -1,7 +1,5 @@
 """A standby of the server with indexes: its replay rate and memory, a failover and a switchover. Kills that server."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

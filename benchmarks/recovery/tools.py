@@ -1,7 +1,5 @@
 """Base backups and restores against `rethinkdb-dump` and `rethinkdb-restore`, gets during a backup, and `undrop`."""
 
-from __future__ import annotations
-
 import sys
 import time
 from pathlib import Path

@@ -3,8 +3,6 @@
 Without a part, it runs all of them with their default sizes. Both servers are measured in turns.
 """
 
-from __future__ import annotations
-
 import click
 
 from benchmarks.scale.chat import chat

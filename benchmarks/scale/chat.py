@@ -3,8 +3,6 @@
 The clusters run one after the other, under the same load. CPU time and memory are those of all their processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

@@ -3,8 +3,6 @@
 A write is owed to each user who is subscribed when it is sent, unless the benchmark kills that user's member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """Starts three servers of either product without TLS. RethinkDB's table has one shard and three replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
 from pathlib import Path

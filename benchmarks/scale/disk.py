@@ -5,8 +5,6 @@ the page cache before each measurement. Meanwhile one more connection runs a que
 others wait. Needs Linux and `cc`.
 """
 
-from __future__ import annotations
-
 import base64
 import os
 import random

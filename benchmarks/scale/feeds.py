@@ -1,7 +1,5 @@
 """The cost of a write with many changefeeds of other keys, and the event rate of one feed with many subscribers."""
 
-from __future__ import annotations
-
 import itertools
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The delay that a query of very many terms causes."""
 
-from __future__ import annotations
-
 import random
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """Starts both servers, measures them in turns, and prints their figures side by side."""
 
-from __future__ import annotations
-
 import statistics
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Finds the log entries by which two branches differ: on each side, those since their last common state. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple

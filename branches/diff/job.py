@@ -1,7 +1,5 @@
 """The worker job that compares two states of branches."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import replace

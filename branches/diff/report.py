@@ -1,7 +1,5 @@
 """The request for a branch diff, and its result as `rethinkdb.branch_diffs` shows it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Compares the rows of a table in two states. Memory does not depend on the number of rows."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass

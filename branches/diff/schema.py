@@ -1,9 +1,7 @@
 """Compares two catalogs: databases, tables, indexes, write hooks and table settings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.branches.diff.report import HookChange, IndexChange, Renaming, SettingChange, TableChanges
@@ -16,7 +14,6 @@ from rewinddb.reql.terms.indexes import TERM_NAMES
 
 WITHHELD: Final = "(not shown because of masking)"
 
-T = TypeVar("T")
 
 TablePair = tuple[Table | None, Table | None]
 
@@ -79,7 +76,7 @@ def _databases(catalog: Catalog) -> list[Database]:
     return [database for database in catalog.databases.values() if not is_scratch(database)]
 
 
-def _pair(old: Iterable[T], new: Iterable[T], *keys: Callable[[T], Hashable]) -> list[tuple[T | None, T | None]]:
+def _pair[T](old: Iterable[T], new: Iterable[T], *keys: Callable[[T], Hashable]) -> list[tuple[T | None, T | None]]:
     """Pairs the items by the first key, those that remain by the next, and the rest with None. Keys are unique."""
     pairs: list[tuple[T | None, T | None]] = []
     for key in keys:

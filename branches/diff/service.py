@@ -10,8 +10,6 @@ Only `admin` may read it, as with `branches`. In a cluster, the member that has 
 Invariant: keys and values are shown only if both sides descend from the same masking, or from none.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Awaitable
 from typing import Any, Final

@@ -4,8 +4,6 @@ A write reports row errors in its result and not as an exception, and the surrou
 (`write.do(...)`, `write["replaced"]`). The answer of a statement therefore does not show whether it succeeded.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The worker job that prepares a branch's rows. The first error ends it, and the server discards the rows."""
 
-from __future__ import annotations
-
 import gc
 import shutil
 import sys

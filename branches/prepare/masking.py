@@ -5,8 +5,6 @@
 Nothing is deleted before the new files are complete.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final

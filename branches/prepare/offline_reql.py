@@ -3,8 +3,6 @@
 Durability is not needed: if the process dies, the directory is discarded.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import time

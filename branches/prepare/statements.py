@@ -5,8 +5,6 @@
 Statements that change each row of a table independently are recognized, so that several can share one scan.
 """
 
-from __future__ import annotations
-
 import pathlib
 from collections.abc import Iterator, Sequence
 from itertools import groupby

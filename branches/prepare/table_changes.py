@@ -4,8 +4,6 @@ The rows and counts equal those of running the statements one after the other; `
 The first error aborts the preparation and names the row.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any, Final

@@ -1,7 +1,5 @@
 r"""The queries behind the shell's `\l`, `\dt` and `\d`, and behind its completion of field names."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Adds the remedy to the errors of a query that is in another language, or whose table is elsewhere or dropped."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager

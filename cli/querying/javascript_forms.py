@@ -3,8 +3,6 @@
 It does not translate the whole, which could change its meaning. A piece that may be Python is not reported.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass

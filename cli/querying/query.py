@@ -1,7 +1,5 @@
 """`rewinddb query` and `rewinddb shell`: run ReQL from the command line, with the official Python driver."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import closing
 from dataclasses import replace

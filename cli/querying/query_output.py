@@ -5,8 +5,6 @@ In a terminal, a table that is too wide has one field per line, and long output 
 Times are printed in ISO 8601 and binary values in base64. A grouped result has one row for each group.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from base64 import b64encode

@@ -4,8 +4,6 @@ Every query of a session passes `QuerySession._start`, whether or not the user c
 read or write the present by mistake.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
@@ -27,7 +25,7 @@ class _Decoder(ReQLDecoder):  # type: ignore[misc]
     def convert_time(self, obj: object) -> object:
         try:
             return super().convert_time(obj)
-        except (ValueError, OverflowError, OSError):
+        except ValueError, OverflowError, OSError:
             return obj
 
 

@@ -4,8 +4,6 @@ It removes a common margin, replaces the shell's commands with calls, and holds 
 could continue. Only the beginnings of logical lines are examined, so the contents of strings are never changed.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`rewinddb shell`: runs each input of the prompt as a script, or all of standard input as one."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import os

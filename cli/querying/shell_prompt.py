@@ -1,7 +1,5 @@
 """The prompt of `rewinddb shell`: multi-line editing, history and completion. A paste is always one input."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import codeop
@@ -183,7 +181,7 @@ def is_incomplete(text: str) -> bool:
             if codeop.compile_command(text, symbol="exec") is None:
                 return True
             statements = ast.parse(text).body
-        except (SyntaxError, ValueError, RecursionError):
+        except SyntaxError, ValueError, RecursionError:
             return False  # running it reports the error
     ends_with_block = bool(statements) and not {"body", "cases"}.isdisjoint(statements[-1]._fields)
     return ends_with_block and bool(text.rpartition("\n")[2].strip())

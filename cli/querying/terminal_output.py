@@ -1,7 +1,5 @@
 """Fits the results of queries to a terminal: one field per line, and a pager."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 from collections.abc import Iterator

@@ -10,8 +10,6 @@ r"""The layout of a dump archive: RethinkDB's, with three additions that its too
 may be untrusted, so the type of every value is checked.
 """
 
-from __future__ import annotations
-
 import re
 from codecs import BOM_UTF8
 from collections.abc import Mapping, Sequence

@@ -10,8 +10,6 @@ placeholder and corrected later.
     none   uncompressed
 """
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

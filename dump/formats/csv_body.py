@@ -4,8 +4,6 @@ Such a record has another number of fields, or follows an empty line. It may beg
 the end, or lack its last fields. Anything else is an error.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property

@@ -4,8 +4,6 @@ Files often have no header, a title above it, or another delimiter. Importing th
 wrong rows, so they are rejected with a hint that can be followed literally.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import re

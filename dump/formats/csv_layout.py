@@ -4,8 +4,6 @@ Each depends on the other, so the table is located with each delimiter, and the 
 A refusal suggests options that state the whole layout, so that nothing is left to detect when the user follows it.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Callable, Sequence

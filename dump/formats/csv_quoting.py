@@ -4,8 +4,6 @@ CSV encloses fields in quotes. Tab-separated values have two conventions: spread
 and scripts write each value as it is. `"Blue"` is valid in both, with different values.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections.abc import Sequence
@@ -89,11 +87,7 @@ def split_loosely(line: str, delimiter: str, skips_spaces: bool) -> list[str] | 
 
 @cache
 def _loose_patterns(delimiter: str) -> tuple[re.Pattern[str], re.Pattern[str]]:
-    """Returns patterns for a line without nested quotes, and for its fields. `"id";"name"` does not count as nested.
-
-    They use atomic groups because Python before 3.11.5 mishandles `)*+` when the repeated group fails after its first
-    character.
-    """
+    """Returns patterns for a line without nested quotes, and for its fields. `"id";"name"` does not count as nested."""
     separator = re.escape(delimiter)
     follower = rf"[ ;\t|]{QUOTED}(?![^ ;\t|{separator}\r\n])"
     after = rf'(?>(?:{follower}|[^" ;\t|{separator}\r\n]++|(?!{separator})[ ;\t|])*)'

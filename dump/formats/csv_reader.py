@@ -4,8 +4,6 @@ Lines may end in CRLF, LF or CR. An unclosed quote would silently swallow the fo
 only if it is quoted strictly.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io

@@ -3,8 +3,6 @@
 An implausible header is rejected, because the import would appear to succeed but store wrong rows.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from types import MappingProxyType

@@ -5,8 +5,6 @@ that form a table of their own are never a title. Lines that would also be rows 
 if the layout sets them apart.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass

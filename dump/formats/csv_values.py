@@ -3,8 +3,6 @@
 A line of words above lines of words gives no evidence either way. It is then the header, as the format prescribes.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Users compress files twice, save workbooks as .csv and download error pages. Eve
 first, so that the error names the file type and a remedy.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.model.errors import UnfitArchive

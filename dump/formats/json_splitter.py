@@ -7,8 +7,6 @@ scanner. A row is limited in size and nesting depth; the file is not.
 Invariant: each result is exactly one JSON object, verified by the parser, because it is spliced into queries.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from enum import Enum

@@ -5,8 +5,6 @@ regular files are read, and malformed input raises UnfitArchive. It supports ust
 and pax.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import IO

@@ -5,8 +5,6 @@ the header is stored uncompressed and corrected in place. Otherwise the compress
 beyond SPOOL_BYTES in an unnamed file. See docs/decisions/020-dump-without-staging.md.
 """
 
-from __future__ import annotations
-
 import tarfile
 import tempfile
 import zlib

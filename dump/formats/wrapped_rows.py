@@ -4,8 +4,6 @@ Such an object is also a valid row. It is unwrapped only if it holds one collect
 An object with other fields stays one row. If one of them may count the collection, the user has to decide.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Callable, Collection

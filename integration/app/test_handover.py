@@ -29,7 +29,7 @@ def recover(start, tmp_path, url):
 def is_closed(conn):
     try:
         return not r.expr(True).run(conn)
-    except (ReqlDriverError, OSError):
+    except ReqlDriverError, OSError:
         return True
 
 

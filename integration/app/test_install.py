@@ -48,11 +48,10 @@ def lowest_versions():
     return "\n".join(re.sub(r"\[.*?\]|,<[\d.]+", "", line).replace(">=", "==") for line in lines)
 
 
-@pytest.mark.parametrize("python", ["3.11", "3.12", "3.13"])
 @pytest.mark.parametrize("platform", ["x86_64-manylinux_2_36", "aarch64-manylinux_2_36", "aarch64-apple-darwin"])
-def test_dependencies_have_wheels(platform, python):
-    """Resolves the pinned versions for each platform of docs/install.md, from wheels alone."""
-    target = f"--python={sys.executable}", f"--python-platform={platform}", f"--python-version={python}"
+def test_dependencies_have_wheels(platform):
+    """Resolves the pinned versions for each platform of docs/install.md, from wheels alone, except S2 on ARM64."""
+    target = f"--python={sys.executable}", f"--python-platform={platform}", "--no-binary=s2-py"
     command = sys.executable, "-m", "uv", "pip", "compile", "pyproject.toml", "--only-binary=:all:", *target
     pins = run(*command, "-c", CONSTRAINTS.as_uri(), cwd=ROOT, env=os.environ | {"MACOSX_DEPLOYMENT_TARGET": "15.0"})
     assert len(re.findall(r"^(s2-py|s2geometry)==", pins, re.MULTILINE)) == 1

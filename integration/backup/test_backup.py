@@ -329,7 +329,7 @@ def test_reported_backups_survive_random_kills(start, tmp_path, rng):
         try:
             feed.next(wait=ends)
             feed.next(wait=rng.uniform(0.0, 1.0))
-        except (r.errors.ReqlTimeoutError, StopIteration):
+        except r.errors.ReqlTimeoutError, StopIteration:
             pass
         server.kill()
         server = start()

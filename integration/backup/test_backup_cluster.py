@@ -27,7 +27,7 @@ def patiently(ask):
     def attempt():
         try:
             return ask()
-        except (errors.ReqlError, OSError):
+        except errors.ReqlError, OSError:
             return None
 
     return wait_until(attempt)

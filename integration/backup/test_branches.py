@@ -69,7 +69,7 @@ def refusal(query, conn):
 def is_running(pid):
     try:
         return "(zombie)" not in Path(f"/proc/{pid}/status").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

@@ -75,7 +75,7 @@ class Shop:
                     assert not sold["errors"], sold
                     self.sold[item] += 1
                     break
-                except (errors.ReqlError, OSError):
+                except errors.ReqlError, OSError:
                     conn = None
                     time.sleep(0.05)
             if not self._is_open:

@@ -78,7 +78,7 @@ class Servers(Cluster):
                             self.write(conn)
                             has_ended.wait(0.05)
                         self.check_rows(conn, ("single", "outdated")[turn % 2])
-                except (errors.ReqlAvailabilityError, errors.ReqlDriverError, OSError):
+                except errors.ReqlAvailabilityError, errors.ReqlDriverError, OSError:
                     pass
                 except Exception as error:
                     failures.append(error)

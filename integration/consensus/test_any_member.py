@@ -64,7 +64,7 @@ def transfer(cluster):
 def is_closed(conn):
     try:
         ROWS.count().run(conn)
-    except (errors.ReqlError, OSError):
+    except errors.ReqlError, OSError:
         return True
     return False
 

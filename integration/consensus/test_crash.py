@@ -47,7 +47,7 @@ class Writer(threading.Thread):
             with self.server.connect() as conn:
                 for step in range(1_000_000):
                     self.step(conn, step)
-        except (errors.ReqlDriverError, errors.ReqlAuthError, OSError, EOFError):
+        except errors.ReqlDriverError, errors.ReqlAuthError, OSError, EOFError:
             return  # the server was killed, as expected
         except errors.ReqlError as error:
             self.failure = error

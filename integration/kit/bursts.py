@@ -1,7 +1,5 @@
 """Many requests at one instant, and what they cost a server and its other clients."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import ssl

@@ -61,7 +61,7 @@ def _lz4_blocks(table):
     while at < len(table):
         try:
             block, end = _lz4_block(table, at)
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             at += 1
         else:
             blocks.append(block)

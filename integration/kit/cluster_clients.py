@@ -124,7 +124,7 @@ class Client(threading.Thread):
                 self.step()
                 if self.rng.random() < 0.01:
                     self.close()
-            except (errors.ReqlDriverError, errors.ReqlTimeoutError, OSError):
+            except errors.ReqlDriverError, errors.ReqlTimeoutError, OSError:
                 self.close()
                 self.ended.wait(0.05)
             except Exception as error:
@@ -137,7 +137,7 @@ class Client(threading.Thread):
         if conn is not None:
             try:
                 conn.close(noreply_wait=False)
-            except (errors.ReqlDriverError, OSError):
+            except errors.ReqlDriverError, OSError:
                 return
 
     def step(self):

@@ -131,7 +131,7 @@ class LinkProxies:
             await asyncio.gather(
                 self._pump(reader, forth, pair, pair), self._pump(back, writer, pair and pair[::-1], pair)
             )
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return
         finally:
             writer.close()
@@ -557,7 +557,7 @@ class Faults:
             with member.connect() as conn:
                 row = r.db("rethinkdb").table("members", read_mode="outdated").get(member.id)
                 return row["log"]["applied"].run(conn)
-        except (errors.ReqlError, errors.ReqlDriverError, OSError):
+        except errors.ReqlError, errors.ReqlDriverError, OSError:
             return -1
 
     def transfer(self):

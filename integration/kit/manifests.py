@@ -1,7 +1,5 @@
 """The commands of the container manifests in deploy/, adapted to this machine."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import NamedTuple
 

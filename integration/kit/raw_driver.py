@@ -3,8 +3,6 @@
 Responses are not decoded, so that the client does not dominate measurements.
 """
 
-from __future__ import annotations
-
 import selectors
 import socket
 import struct

@@ -1,7 +1,5 @@
 """Helpers for servers with readers, including a checker for stale reads."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

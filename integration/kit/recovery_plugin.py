@@ -119,7 +119,7 @@ def _check_server(server, checked):
             if not urls or urls in checked:
                 return ""
             SYSTEM.table("vaults").count().run(conn)
-        except (errors.ReqlAvailabilityError, errors.ReqlDriverError):
+        except errors.ReqlAvailabilityError, errors.ReqlDriverError:
             return "no answer"
         checked.append(urls)
         yield "restored and equal" if check_recovery(server, conn, password=password) else "no healthy vault"

@@ -46,7 +46,7 @@ class Subscriber:
         while self.pending > remaining:
             try:
                 change = feed.next(wait=self._timeout_s)
-            except (errors.ReqlTimeoutError, errors.ReqlCursorEmpty):
+            except errors.ReqlTimeoutError, errors.ReqlCursorEmpty:
                 raise AssertionError(f"{COMPLETE}: {dict(self._expected)} did not arrive") from None
             self._apply(change)
             self.position = change["position"]

@@ -204,7 +204,7 @@ def test_servers_stay_unready_without_their_vault_and_drop_the_connections_of_th
             kept.request("GET", "/health/ready")
             answer = kept.getresponse()
             return answer.read() and answer.status
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return kept.close()
 
     try:

@@ -88,7 +88,7 @@ class Client(threading.Thread):
                     self.conn, self._connected_in = world.connect(self.rng, **(self.login or {})), era
                 self.operate()
                 self.completed += 1
-            except (ReqlError, OSError):
+            except ReqlError, OSError:
                 self.disconnect()
                 if world.is_calm_since(era):
                     world.violations.append(

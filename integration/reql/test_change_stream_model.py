@@ -183,7 +183,7 @@ class Consumer:
             if self.stream is None:
                 self._open()
             event = self.stream.next(wait=DEADLINE_S)
-        except (errors.ReqlPermissionError, errors.ReqlTimeoutError):
+        except errors.ReqlPermissionError, errors.ReqlTimeoutError:
             raise
         except errors.ReqlError as error:
             if error.message.startswith("Cannot resume") and self.log_index < self.site.purged_index:

@@ -3,8 +3,6 @@
 The data size stays constant, so any growth of the server is a leak.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import select

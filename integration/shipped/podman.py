@@ -4,13 +4,14 @@ import os
 import shutil
 import ssl
 import subprocess
+import sys
 from pathlib import Path
 
 from integration import ROOT
 from integration.kit.installation import run
 from integration.kit.waiting import wait_until
 
-BASE_IMAGE = "docker.io/library/debian:bookworm-slim"
+BASE_IMAGE = "docker.io/library/python:3.14-slim"
 TRUSTED = "/usr/local/share/ca-certificates/host.crt"
 LIMITS = "--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096"  # podman's defaults can exceed the hard limits
 
@@ -30,11 +31,12 @@ class Podman:
         return subprocess.run(command, capture_output=True, text=True, check=False, **options)
 
     def import_base(self):
-        """The base trusts this machine's authorities, which a mirror of the package index may need."""
+        """The base is Debian with this Python. It trusts this machine's authorities, for a package mirror."""
         root, archive = self._folder / "base", self._folder / "base.tar"
         run("debootstrap", "--variant=minbase", "bookworm", root)
+        shutil.copytree(sys.base_prefix, root / "usr/local", symlinks=True, dirs_exist_ok=True)
         trusted = root / TRUSTED.lstrip("/")
-        trusted.parent.mkdir(parents=True)
+        trusted.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ssl.get_default_verify_paths().cafile, trusted)
         run("tar", "-cf", archive, "-C", root, "--exclude=*.deb", ".")
         index = [f"--change=ENV PIP_INDEX_URL={url}" for url in [os.environ.get("PIP_INDEX_URL")] if url]

@@ -4,8 +4,6 @@ Replicated users get exactly the source's grants. Since this cluster has tables 
 system tables, a grant on a database or on everything is complemented by denials on those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

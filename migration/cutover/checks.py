@@ -3,8 +3,6 @@
 An unknown state counts as a problem.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import Final, NamedTuple
 

@@ -4,8 +4,6 @@ Each member acts when it applies the ownership document. It reports to the leade
 finished, and again once they are released. After MAX_HOLD_S a member releases its clients to the current owner.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Final

@@ -3,8 +3,6 @@
 While clients are held, writes to the source are blocked, and a barrier on every feed proves that the last has arrived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@
 A difference is fatal if clients would lose data or get errors after the change of owner. Others can be accepted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """This cluster's side of the comparison before a cutover or a rollback."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Final, Protocol
 

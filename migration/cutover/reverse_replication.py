@@ -3,8 +3,6 @@
 Every member keeps the log from the first entry that the source may lack, since any of them can become the leader.
 """
 
-from __future__ import annotations
-
 import logging
 from base64 import b64encode
 from collections.abc import Callable, Mapping
@@ -18,7 +16,7 @@ from rewinddb.migration.cutover.inventory import SHARED_SYSTEM_NAMES
 from rewinddb.migration.cutover.steps import Deadline
 from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.inventory import Inventory
-from rewinddb.migration.cutover.worker.messages import LocalCatalog, ResultT, ReverseState, SourceRequest
+from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState, SourceRequest
 from rewinddb.migration.replication.documents import replicas
 from rewinddb.migration.replication.logins import delegated_users
 from rewinddb.migration.replication.ownership import (
@@ -104,7 +102,7 @@ class ReverseReplicationService:
                 self._is_auditing, self._audited_s = True, self._seconds()
                 self._supervisor.send(messages.Audit())
 
-    def run(self, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
+    def run[ResultT](self, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
         """Runs a request after the log entries so far, starting a worker if necessary. Fails with RewindError."""
         if not self._supervisor.is_running:
             self._start()
@@ -114,7 +112,7 @@ class ReverseReplicationService:
             self._announce()
         return self._requests.run(request)
 
-    def run_at(self, index: int, deadline: Deadline, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
+    def run_at[ResultT](self, index: int, deadline: Deadline, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
         """In a fiber: runs a request when the source has exactly the entries up to `index`, which must be applied."""
         self._limit = index
         try:

@@ -9,8 +9,6 @@ that this cluster lacks. Rows are counted before clients are held. So a table th
 the rollback, unless it is counted again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from typing import Final
@@ -29,7 +27,7 @@ from rewinddb.migration.cutover.steps import (
     OwnerChange,
     release_to_source,
 )
-from rewinddb.migration.cutover.worker.messages import Connect, Flush, ReadInventory, ResultT, SourceRequest
+from rewinddb.migration.cutover.worker.messages import Connect, Flush, ReadInventory, SourceRequest
 from rewinddb.migration.replication.documents import (
     NEVER_IN_SYNC,
     REPLICATED_TABLES,
@@ -101,7 +99,7 @@ class Rollback(OwnerChange):
             if deadline.elapsed_s < RECHECK_S:
                 return
 
-    def _run_in_sync(self, deadline: Deadline, request: SourceRequest[ResultT]) -> ResultT:
+    def _run_in_sync[ResultT](self, deadline: Deadline, request: SourceRequest[ResultT]) -> ResultT:
         """Runs a request when the source has exactly the log entries that are applied here now."""
         result = self._reverse.run_at(self._context.applied_index(), deadline, request)
         return deadline.result(result, "The last changes did not reach the source")

@@ -3,8 +3,6 @@
 Recovery depends only on the ownership document, never on what this process has done.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from functools import partial

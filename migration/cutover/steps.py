@@ -9,13 +9,11 @@
 A failure before step 4 leaves the owner in place. After it, the successor owns the data whatever fails.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import ClassVar, Final, TypeVar
+from typing import ClassVar, Final
 
 from msgspec import UNSET, UnsetType
 from twisted.internet.defer import Deferred
@@ -53,8 +51,6 @@ RECHECK_S: Final = 0.25
 POLL_S: Final = 0.005
 MAX_RECOUNTED_ROWS: Final = 200_000  # while clients are held: RethinkDB reads every row to count it
 ORIGIN: Final = "a cut-over"  # the origin of these changes in the log
-
-T = TypeVar("T")
 
 
 class CutoverJob(JobDocument, frozen=True, kw_only=True):
@@ -133,7 +129,7 @@ class Deadline:
             self.check(problem)
             self._context.fibers.sleep(POLL_S)
 
-    def result(self, request: Deferred[T], problem: str = "The source did not respond") -> T:
+    def result[T](self, request: Deferred[T], problem: str = "The source did not respond") -> T:
         """Returns the result of a request, or raises its error."""
         outcomes: list[T | Failure] = []
         request.addBoth(outcomes.append)

@@ -12,8 +12,6 @@ Integers are little-endian.
     block       at a multiple of 512: its u64 ID, then its contents. It has no checksum
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import struct

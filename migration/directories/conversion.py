@@ -7,8 +7,6 @@ Both systems order keys alike, so merging the eight hash shards of a range yield
 Invariant: the result appears only when it has every row, index, hook and user, and is durable.
 """
 
-from __future__ import annotations
-
 import heapq
 import shlex
 import shutil

@@ -3,8 +3,6 @@
 The record is a file in the converted directory. It has the counter and checksum of each file's last commit.
 """
 
-from __future__ import annotations
-
 import shlex
 from itertools import count
 from pathlib import Path
@@ -40,7 +38,7 @@ def read_commits(directory: Path) -> Commits:
         try:
             with CommittedFile(path) as file:
                 commits[path.name] = file.commit.counter, file.commit.checksum
-        except (Damaged, UnsupportedFormat):
+        except Damaged, UnsupportedFormat:
             commits[path.name] = None
     return commits
 

@@ -1,7 +1,5 @@
 """The reports of damage, loss and doubt in RethinkDB's files."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final
 

@@ -9,8 +9,6 @@
 Invariant: a row is returned only if it is stored under its own primary key, in a block of the current block map.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence

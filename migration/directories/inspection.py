@@ -1,7 +1,5 @@
 """Reads all rows of a table to find out what is lost, and from which replicas the fewest are."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field

@@ -4,10 +4,8 @@ Fields follow each other without names, so the methods of `RecordReader` are the
 RethinkDB's `clustering/administration/` and `clustering/table_contract/contract_metadata.hpp`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
@@ -20,9 +18,6 @@ from rewinddb.model.rethinkdb.tree_keys import END
 from rewinddb.model.selection import NAME
 from rewinddb.model.table_definition import MAX_SHARDS
 from rewinddb.model.users import Scope, UserGrants
-
-T = TypeVar("T")
-K = TypeVar("K")
 
 NO_BRANCH: Final = str(UUID(int=0))
 MAX_REGIONS: Final = 4096  # eight times those of a table with the most shards
@@ -132,7 +127,7 @@ class RecordReader(SerialReader):
         super().__init__(data)
         self._version = version
 
-    def whole(self, read: Callable[[RecordReader], T]) -> T:
+    def whole[T](self, read: Callable[[RecordReader], T]) -> T:
         value = read(self)
         if self.remaining:
             raise Damaged("a record is too long")
@@ -249,16 +244,16 @@ class RecordReader(SerialReader):
         is_unbounded, key = self._flag(), self._key()
         return END if is_unbounded else key
 
-    def _list(self, read: Callable[[], T]) -> list[T]:
+    def _list[T](self, read: Callable[[], T]) -> list[T]:
         return [read() for _ in range(self.count())]
 
-    def _map(self, read_key: Callable[[], K], read_value: Callable[[], T]) -> dict[K, T]:
+    def _map[K, T](self, read_key: Callable[[], K], read_value: Callable[[], T]) -> dict[K, T]:
         return dict(self._list(lambda: (read_key(), read_value())))
 
-    def _optional(self, read: Callable[[], T]) -> T | None:
+    def _optional[T](self, read: Callable[[], T]) -> T | None:
         return read() if self._flag() else None
 
-    def _stamped(self, read: Callable[[], T]) -> tuple[Stamp, T]:
+    def _stamped[T](self, read: Callable[[], T]) -> tuple[Stamp, T]:
         value = read()
         return (self.integer(8, signed=True), self.uuid()), value
 
@@ -268,7 +263,7 @@ class RecordReader(SerialReader):
     def _region(self) -> Region:
         return Region(self._u64(), self._u64(), self._key(), self._right_edge())
 
-    def _region_map(self, read: Callable[[], T]) -> list[tuple[Region, T]]:
+    def _region_map[T](self, read: Callable[[], T]) -> list[tuple[Region, T]]:
         """A sequence of key ranges, each divided into hash ranges."""
         found, left = [], self._right_edge()
         for _ in range(self.count()):

@@ -6,19 +6,15 @@ the newest. It has every write if the copies at hand include one from each set o
 A directory that was copied long ago looks current unless another one knows better: see `has_run_since`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, pairwise
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from rewinddb.migration.directories.records import NO_BRANCH, Contract, Region, TableState, Version
 from rewinddb.migration.directories.trees import HASH_SHARDS, KeyRange
 from rewinddb.model.rethinkdb.tree_keys import END, START
-
-T = TypeVar("T")
 
 
 @dataclass
@@ -121,11 +117,11 @@ def _ranges(state: TableState | None, copies: Sequence[TableCopy], shard: int) -
         yield _Range((left, right), _at(contracts, left), _at(branches, left), versions)
 
 
-def _in_shard(values: list[tuple[Region, T]], shard: int) -> list[tuple[Region, T]]:
+def _in_shard[T](values: list[tuple[Region, T]], shard: int) -> list[tuple[Region, T]]:
     return [(region, value) for region, value in values if region.is_in_shard(shard)]
 
 
-def _at(values: Sequence[tuple[Region, T]], key: bytes) -> T | None:
+def _at[T](values: Sequence[tuple[Region, T]], key: bytes) -> T | None:
     return next((value for region, value in reversed(values) if region.left <= key < region.right), None)
 
 

@@ -3,8 +3,6 @@
 The rows are read twice, so that every loss is known before the server is changed.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing, contextmanager

@@ -9,12 +9,9 @@ Block 0 of that file has "RDm", a version letter and the root of a tree with the
     table.inactive/ID                         a table that only other servers hold
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from rewinddb.migration.directories.block_file import BlockFile, check_version
 from rewinddb.migration.directories.findings import Damaged, Finding, clause
@@ -23,8 +20,6 @@ from rewinddb.migration.directories.records import RecordReader, RemoteTable, St
 from rewinddb.migration.directories.trees import BlockStore
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.server.host.rethinkdb_files import METADATA, rethinkdb_files
-
-T = TypeVar("T")
 
 
 class ServerDirectory:
@@ -118,7 +113,7 @@ class _Records:
     def suffixes(self, prefix: str) -> list[str]:
         return [key.removeprefix(prefix) for key in self._values if key.startswith(prefix)]
 
-    def read(self, key: str, parse: Callable[[RecordReader], T]) -> T | None:
+    def read[T](self, key: str, parse: Callable[[RecordReader], T]) -> T | None:
         """Reports a record that is missing or damaged, and returns None."""
         try:
             if key not in self._values:

@@ -3,8 +3,6 @@
 Where the directories disagree, the newest value counts, as it would once their servers had connected.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -12,7 +10,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import combinations
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.migration.directories.block_file import BlockFile
 from rewinddb.migration.directories.findings import Damaged, Finding, KeySpan, clause
@@ -29,8 +27,6 @@ from rewinddb.proxy.auth import Credential, keys_from_salted_password
 from rewinddb.reql.terms.indexes import hook_from_blob, index_from_blob
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.host.rethinkdb_files import excluding_rethinkdb
-
-T = TypeVar("T")
 
 RECOVERED_DATABASE: Final = "recovered"
 EVERYTHING: Final = Selection()
@@ -258,7 +254,7 @@ def _check_one_cluster(directories: Sequence[ServerDirectory]) -> None:
             )
 
 
-def _newest(maps: Iterable[Mapping[str, tuple[Stamp, T | None]]]) -> dict[str, T]:
+def _newest[T](maps: Iterable[Mapping[str, tuple[Stamp, T | None]]]) -> dict[str, T]:
     """Merges maps in which None is a deletion."""
     newest: dict[str, tuple[Stamp, T | None]] = {}
     for values in maps:

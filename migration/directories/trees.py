@@ -8,8 +8,6 @@ blob        its length, in two bytes if its limit exceeds 255, and the data. A l
             by the u64 size and block IDs. Each block has a 4-byte mark, and data or a further level of IDs
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple, Protocol

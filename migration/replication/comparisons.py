@@ -3,8 +3,6 @@
 Requests and results are in the log, so a new leader continues with the remaining tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from functools import partial
 from typing import Final

@@ -3,8 +3,6 @@
 A driver can change the document too, so a setting is applied only when it differs from the previous start.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from msgspec.structs import asdict

@@ -1,7 +1,5 @@
 """The system documents of replication: the source, its tables and users, their sync states and comparisons."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import UNSET, UnsetType

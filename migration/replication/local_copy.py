@@ -3,8 +3,6 @@
 A log entry contains a key at most once, so that every replicated version is visible to point-in-time recovery.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ These are the replicated users and, after a cutover, `admin`, so that clients ke
 given a password here is always authenticated here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 

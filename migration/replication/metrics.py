@@ -1,7 +1,5 @@
 """Prometheus metrics of replication. Only the leader exports them, because stale values would look healthy."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric

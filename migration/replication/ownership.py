@@ -8,8 +8,6 @@ UNBLOCKING    The source owns the data. Clients are held until its write block i
 FINISHED      This cluster owns the data permanently.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.migration.cutover.worker.messages import Hooks, ReverseState

@@ -4,8 +4,6 @@ A replica holds the rows and indexes of a table, but neither its layout nor the 
 system documents, and so are part of every backup. `restore_into/placement` applies them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rewinddb.migration.replication.documents import (

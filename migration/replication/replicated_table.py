@@ -1,7 +1,5 @@
 """The in-memory state and progress of replicated tables."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field

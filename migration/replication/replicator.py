@@ -6,8 +6,6 @@
 Any error ends the replicator. Its successor resynchronizes every table.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

@@ -5,8 +5,6 @@ tables. `ending_effects` records which tables and users were replicated. When an
 `resuming_effects` turns them into replicas again.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Other local tables are not affected unless `--replace` adopts them. Replicated t
 the source is still the same cluster: an emptied server at the same address must not empty them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from base64 import b64decode

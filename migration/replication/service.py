@@ -3,8 +3,6 @@
 The source is a document in the log, so the next leader continues.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial

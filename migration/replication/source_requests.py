@@ -1,14 +1,12 @@
 """Sends requests for the source to a worker. Each gets a result or an error, even if the worker exits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any, cast
 
 from twisted.internet.defer import Deferred, fail
 
-from rewinddb.migration.cutover.worker.messages import AnyRequest, RequestResult, ResultT, RunRequest, SourceRequest
+from rewinddb.migration.cutover.worker.messages import AnyRequest, RequestResult, RunRequest, SourceRequest
 from rewinddb.model.errors import RewindError
 from rewinddb.server.jobs.messages import from_wire
 
@@ -22,7 +20,7 @@ class SourceRequests:
         self._pending: dict[int, Deferred[Any]] = {}
         self._failure = ""
 
-    def run(self, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
+    def run[ResultT](self, request: SourceRequest[ResultT]) -> Deferred[ResultT]:
         """Fails with RewindError."""
         if self._failure:
             return fail(RewindError(self._failure))

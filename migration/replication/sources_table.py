@@ -3,8 +3,6 @@
 A row names the password file and never contains the password.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

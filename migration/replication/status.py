@@ -1,7 +1,5 @@
 """The status of a source as the system table `sources` shows it, and the issues that follow from it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

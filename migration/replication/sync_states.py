@@ -11,8 +11,6 @@ again at 10:05:40. Its document is then, in turn:
     in_step, since_ms 10:05:40, lost_ms as above     and `PAST_GAPS` gains the period between the two
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from typing import Final

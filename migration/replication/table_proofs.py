@@ -12,8 +12,6 @@ proofs enclose a *proved period*. All other time is a *gap*:
        ├── proved period ──┤        gap          ├── proved period ──►
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final

@@ -7,8 +7,6 @@ database, and grants on system tables are omitted. Local users are not changed, 
 can admit. A cutover replaces these grants with exact copies (`cutover.accounts`).
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable, Mapping
 

@@ -3,8 +3,6 @@
 A restore creates no user, and sets grants only on the databases and tables that it creates.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple

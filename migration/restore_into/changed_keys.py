@@ -4,8 +4,6 @@ The alternative is to compare every row of both states. That gives the same keys
 or too many rows have changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from functools import cached_property

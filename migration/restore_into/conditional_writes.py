@@ -4,8 +4,6 @@ Each write is a compare-and-swap: it carries a digest of the expected row, and t
 still matches. Rescues and undos at a source write in this way.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 

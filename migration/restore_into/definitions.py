@@ -1,7 +1,5 @@
 """Compares the indexes, write hook and constraints of a restored table with what its destination has, or can have."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

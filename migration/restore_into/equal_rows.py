@@ -4,8 +4,6 @@ A server does not store a row that compares as equal to the present one. But equ
 in two time zones, and a restore or an undo must not report such a row as written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rewinddb.migration.restore_into.conditional_writes import Replacement, rows_by_key

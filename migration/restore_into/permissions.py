@@ -1,7 +1,5 @@
 """Reads the permissions on another server, to name a missing one before anything is written there."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r

@@ -4,8 +4,6 @@ Invariant: an object with grants or settings has a temporary name until they are
 leaves no table that the next would fill without its denials. Existing objects and users are never changed.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator
 from functools import cached_property

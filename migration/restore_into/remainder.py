@@ -5,8 +5,6 @@ move back to RethinkDB those steps are needed, so they are returned as queries f
 those after the restore, so a dry run finds the same queries.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, NamedTuple

@@ -3,8 +3,6 @@
 The server computes the digests, so only rows that differ are sent over the network.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Any
 

@@ -12,8 +12,6 @@ recovery target of the old cluster with the row at the destination:
 Invariant: a row is written only if the destination has the earlier version, which the write itself checks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field, replace

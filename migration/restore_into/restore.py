@@ -7,8 +7,6 @@ A new table gets its layout, grants and indexes before its rows, so that a rerun
 the survey found only rows to insert, nothing is overwritten or deleted, whatever applications write meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final

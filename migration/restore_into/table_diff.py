@@ -3,8 +3,6 @@
 Invariant: a range ends at a key up to which both sides were read, so an unread row is never taken for missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol

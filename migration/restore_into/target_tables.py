@@ -3,8 +3,6 @@
 The server also judges each replicated table, so that an unproved state is refused before anything is written.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Checks the differences that a restore is to write against the destination's unique indexes (`dump.unique_keys`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from contextlib import closing
 

@@ -3,8 +3,6 @@
 They are first rebuilt in a scratch directory, where every row is validated.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,10 +1,8 @@
 """Gives the jobs that write to the source its address and tables, and runs their workers."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, ensureDeferred
 
@@ -19,10 +17,8 @@ from rewinddb.migration.source_jobs.proving import Prover
 from rewinddb.migration.source_jobs.worker.messages import Proceed, SourceAccess, SourceTable
 from rewinddb.migration.upstream.servers import parse_servers
 from rewinddb.model.errors import RewindError
-from rewinddb.server.jobs.messages import EventT, Progress
+from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.queue import Job
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,7 +67,7 @@ class SourceContext:
         if self.access() is None or is_held(self.backups.documents.catalog()):
             raise RewindError("A cutover has begun, or replication was stopped.", "Run the command again afterwards.")
 
-    async def run_worker(
+    async def run_worker[EventT, T](
         self,
         job: Job[Any],
         request: HistoryRequest[T, EventT, Proceed],

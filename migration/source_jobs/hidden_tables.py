@@ -4,10 +4,8 @@ A proxy forwards the queries of applications to another cluster. A table that it
 only locally, so a successful backup or restore of that table is probably not what the operator intended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.backup.service.documents import BackupJob
 from rewinddb.backup.service.erasure.request import ErasureJob
@@ -24,10 +22,8 @@ from rewinddb.server.jobs.queue import JobDocument
 
 MAX_NAMED_TABLES: Final = 5
 
-JobT = TypeVar("JobT", bound=JobDocument)
 
-
-def with_hidden_warning(catalog: Catalog, row: JobT) -> JobT:
+def with_hidden_warning[JobT: JobDocument](catalog: Catalog, row: JobT) -> JobT:
     """Adds a warning to the row of a successful job if it covers such tables."""
     if not isinstance(row, BackupJob | RestoreJob | UndoJob | ErasureJob):
         return row

@@ -5,8 +5,6 @@ therefore requests a proof of that for each table (`replication/table_proofs`). 
 across reconnections, and gives up when the source has been silent for too long.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -5,8 +5,6 @@ that plan, the worker writes the rows that differ. The job succeeds when those w
 tables that exist only on this server are then restored in the usual way.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Collection, Iterator
 from functools import partial

@@ -4,8 +4,6 @@ It also serves the system table `replica_states`, which tells a client whether t
 proved complete.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any
@@ -24,7 +22,7 @@ from rewinddb.migration.replication.documents import PAST_GAPS, SYNC_STATES, rep
 from rewinddb.migration.replication.resumption import resumable_replication, resuming_effects
 from rewinddb.migration.replication.service import ReplicationService
 from rewinddb.migration.source_jobs.context import SourceContext
-from rewinddb.migration.source_jobs.hidden_tables import JobT, replication_advice, with_hidden_warning
+from rewinddb.migration.source_jobs.hidden_tables import replication_advice, with_hidden_warning
 from rewinddb.migration.source_jobs.proving import Prover, selects
 from rewinddb.migration.source_jobs.restore import SourceRestore
 from rewinddb.migration.source_jobs.undo import SourceUndo
@@ -41,7 +39,7 @@ from rewinddb.model.users import HISTORY
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.historical_permissions import HistoricalTable, has_historical_permission
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.queue import Job, Work
+from rewinddb.server.jobs.queue import Job, JobDocument, Work
 
 
 class SourceJobs:
@@ -80,7 +78,7 @@ class SourceJobs:
             return Resumption(warnings=[f"This proxy has not resumed replication: {reason}. {advice}"])
         return Resumption(ended.source.url, lambda catalog: resuming_effects(catalog, self._documents.now_ms()))
 
-    def _amend_success(self, row: JobT) -> JobT:
+    def _amend_success[JobT: JobDocument](self, row: JobT) -> JobT:
         return with_hidden_warning(self._documents.catalog(), row) if self.is_proxy else row
 
     async def prove(self, job: Job[Any], names: Sequence[str]) -> Proofs:

@@ -5,8 +5,6 @@ server waits until the replica is complete, and then starts a worker (`worker/un
 worker sends it (`undo_journal`), together with the job's progress, from which an interrupted job resumes.
 """
 
-from __future__ import annotations
-
 import secrets
 from functools import partial
 from typing import Final
@@ -72,7 +70,7 @@ class SourceUndo:
                 sources = await history.sources([format_time(period_ms(job.row)[0] - 1)])
                 job.row = await history.try_sources(sources, self._from_source)
                 break
-            except (WorkerFailed, _Interrupted):
+            except WorkerFailed, _Interrupted:
                 job.check_cancelled()
                 failures = failures + 1 if job.row.done == done else 1
                 if failures == MAX_FAILURES or not self._has_written:

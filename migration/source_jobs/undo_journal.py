@@ -7,8 +7,6 @@ row, and as WRITTEN or REFUSED afterwards. `build_history` matches these records
 Invariant: a write that may have been applied counts as applied. Otherwise a counter could be corrected twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2b
 from itertools import chain, zip_longest

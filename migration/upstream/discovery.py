@@ -5,8 +5,6 @@ that table are rewritten so that every row has this server's address. The upstre
 permissions apply, and the other fields still match its `stats` and `server_config`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
@@ -39,7 +37,7 @@ def advertise_proxy(body: bytes, address: Callable[[], ProxyAddress]) -> bytes |
         kind, root, *options = parse_query(body)
         rewritten = _Rewriter(address(), options[0] if options else {}).rewrite(root)
         return None if rewritten == root else dumps([kind, rewritten, *options])
-    except (ReqlError, RecursionError, ValueError):
+    except ReqlError, RecursionError, ValueError:
         return None  # the cluster reports what is wrong with it
 
 

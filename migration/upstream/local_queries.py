@@ -3,8 +3,6 @@
 A query runs locally, as a whole, if it names a system table that RethinkDB lacks or has the run option `at`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -40,7 +38,7 @@ class LocalQueryFilter:
             return False
         try:
             _, root, *options = parse_query(body)
-        except (ReqlError, ValueError):
+        except ReqlError, ValueError:
             return False  # the upstream cluster reports the error
         if options and "at" in options[0]:
             return True

@@ -4,8 +4,6 @@
 name is unknown has no permissions on this server's system tables.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from typing import Any, Final
@@ -87,7 +85,7 @@ class LoginObserver:
             return message == b"SUCCESS"
         try:
             return orjson.loads(message)["success"] is True
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return False
 
 
@@ -99,6 +97,6 @@ def _user_of(message: bytes) -> str:
     try:
         fields: Any = orjson.loads(message)
         found = _CLIENT_FIRST.fullmatch(fields["authentication"]) if message.count(b'"authentication"') == 1 else None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""
     return "" if found is None else found[1]

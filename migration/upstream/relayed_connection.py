@@ -5,8 +5,6 @@ the other. While this server serves it, the upstream connection stays open: earl
 rollback needs no new login. The side changes only while `UpstreamSwitch` holds all queries.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

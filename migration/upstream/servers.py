@@ -1,12 +1,10 @@
 """Selects an upstream server for each new connection: round robin, with recently failed servers last."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.digits import parse_port
@@ -21,7 +19,6 @@ FAILURE_PENALTY_S: Final = 10.0
 DRIVER_PORT: Final = 28015
 
 Address = tuple[str, int]
-P = TypeVar("P", bound=asyncio.BaseProtocol)
 
 
 class UpstreamUnreachable(RewindError):
@@ -78,7 +75,7 @@ class UpstreamServers:
             rotated, key=lambda address: now_s - self._failed_s.get(address, float("-inf")) < FAILURE_PENALTY_S
         )
 
-    async def connect(self, make: Callable[[], P]) -> P:
+    async def connect[P: asyncio.BaseProtocol](self, make: Callable[[], P]) -> P:
         """Connects a protocol to the first reachable server. Raises UpstreamUnreachable."""
         loop = asyncio.get_running_loop()
         reasons = []

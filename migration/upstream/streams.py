@@ -3,8 +3,6 @@
 Invariant: bytes keep their order, and nothing is inserted into the middle of a frame.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final, NamedTuple, Protocol
 

@@ -4,8 +4,6 @@ The side changes only while all clients are held, so that no client is answered 
 it is held or released is closed, and does not affect the others.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """The connection to an upstream server. Tracks outstanding queries by token, so that a cutover can wait for them."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable
@@ -147,7 +145,7 @@ def opens_feed(body: bytes) -> bool:
         return False
     try:
         return any(term[0] == Term.CHANGES for term in iter_terms(parse_query(body)[1]))
-    except (ReqlError, IndexError):
+    except ReqlError, IndexError:
         return False
 
 
@@ -157,7 +155,7 @@ def is_write(body: bytes) -> bool:
         return True
     try:
         return query_type(body) == START and may_write(body)
-    except (ReqlError, IndexError):
+    except ReqlError, IndexError:
         return True  # another server's parser may accept it
 
 

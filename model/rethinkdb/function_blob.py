@@ -21,8 +21,6 @@ Source: RethinkDB's `rdb_protocol/btree.cc` (serialize_sindex_info), `wire_func.
 `version.hpp`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ gets 17 digits.
 Source: F. Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010.
 """
 
-from __future__ import annotations
-
 import math
 from functools import cache
 from typing import Final

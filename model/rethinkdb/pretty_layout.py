@@ -6,8 +6,6 @@ and Sabry. The quirks of RethinkDB's `pprint/pprint.cc` are kept: widths in byte
 any nest always taken.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

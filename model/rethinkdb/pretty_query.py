@@ -9,8 +9,6 @@ As in RethinkDB's `pprint/js_pprint.cc` and `pprint/pprint.cc`, a term is first 
 optional breaks and indentations, which is then laid out. The caller's `names` maps term numbers to protocol names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -66,7 +64,7 @@ def function_text(function: FunctionBlob, names: Names) -> str:
     arguments = ", ".join(_variable_name(arg_id) for arg_id in function.arg_ids)
     try:
         return f"function({arguments}) {{ return {term_text(function.body, names)}; }}"
-    except (IndexError, TypeError):  # a term lacks the arguments of its form, as with `r.args` in their place
+    except IndexError, TypeError:  # a term lacks the arguments of its form, as with `r.args` in their place
         return "non-printable function (unexpected arguments)"
 
 
@@ -310,5 +308,5 @@ def _number(value: int | float) -> str:
 def _binary(value: dict[str, Any]) -> str:
     try:
         return encode_base64(binary_bytes(value))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return ""

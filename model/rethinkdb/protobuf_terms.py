@@ -8,8 +8,6 @@ lengths and depth are limited.
     Datum  1 type, 2 boolean, 3 number, 4 string, 5 elements, 6 members (1 key, 2 value)
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from typing import Any, Final

@@ -4,8 +4,6 @@ A fast parser decides whether the text is valid; the slow one in this module onl
 the event loop while reading long input.
 """
 
-from __future__ import annotations
-
 import itertools
 import json
 import re
@@ -31,7 +29,6 @@ _LETTERS: Final = re.compile(r'[^"\\\x00-\x1f]*')
 _ESCAPE: Final = (  # one complete escape, or both halves of a surrogate pair
     r'\\(?:["\\/bfnrt]|u(?:(?![dD][89abAB])[0-9A-Fa-f]{4}|[dD][89abAB][0-9A-Fa-f]{2}\\u[dD][c-fC-F][0-9A-Fa-f]{2}))'
 )
-# Atomic groups, because Python before 3.11.5 mishandles `)*+` when the group fails after its first character.
 _ESCAPES: Final = re.compile(rf'(?>(?:{_ESCAPE}[^"\\\x00-\x1f]*+){{1,1000}})')
 _GAP: Final = r"[ \n\r\t]*+"
 _TEXT: Final = rf'"(?>(?:[^"\\\x00-\x1f]++|{_ESCAPE}){{0,1000}})"'

@@ -16,8 +16,6 @@ length or count causes more work than the remaining bytes, and nesting is limite
      13 MINVAL   14 MAXVAL
 """
 
-from __future__ import annotations
-
 import binascii
 import math
 import struct
@@ -119,7 +117,7 @@ def read_datum(
     """
     try:
         value, end = _datum(data, offset, max_depth, errors)
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise UnfitArchive("A value is truncated.") from None
     except UnicodeDecodeError:
         raise NotUtf8("A string is not UTF-8.") from None

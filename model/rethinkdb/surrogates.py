@@ -4,8 +4,6 @@ JavaScript leaves one when it cuts an emoji in half. RethinkDB stores it as thre
 Callers decode strictly first, so valid rows never get here.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import dataclass, field

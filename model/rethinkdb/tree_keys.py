@@ -5,8 +5,6 @@
 They sort as the keys of `model/keys` do.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import orjson
@@ -61,5 +59,5 @@ def _format_truncated_number(digits: bytes) -> str:
     """The split points of shards may be prefixes of keys."""
     try:
         return repr(double_from_key(bytes.fromhex(digits.decode().ljust(16, "0"))))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return ""

@@ -17,8 +17,6 @@ Invariant: these checks precede any action. Only the probes and the console's st
 data.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 from collections import Counter
@@ -306,7 +304,7 @@ class Root(resource.Resource):
 def _send_index_suggestion(request: Any) -> Any:
     try:
         suggestion = msgspec.json.encode(suggest_index(request.content.read()))
-    except (ReqlError, LookupError, TypeError):
+    except ReqlError, LookupError, TypeError:
         return error_response(request, HttpError(400, "The query is malformed."))
     request.setHeader("content-type", "application/json")
     return suggestion

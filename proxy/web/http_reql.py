@@ -4,8 +4,6 @@ An immediate response frame goes to the request that caused it. Later frames go 
 token, in request order.
 """
 
-from __future__ import annotations
-
 import base64
 import struct
 from collections import deque

@@ -1,7 +1,5 @@
 """Response helpers shared by the HTTP routes."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ The cookie is HttpOnly and SameSite=Strict. Its name includes the port: cookies 
 on one machine must not log out each other's users.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec
@@ -123,7 +121,7 @@ def _credentials(body: bytes) -> tuple[str, str]:
     try:
         given = orjson.loads(body)
         user, password = given["user"], given["password"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         user = password = None
     if not isinstance(user, str) or not isinstance(password, str) or not user:
         raise HttpError(400, 'Expected a JSON body of the form {"user": ..., "password": ...}.')

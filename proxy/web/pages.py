@@ -4,8 +4,6 @@ The content security policy lets pages load and run only this server's files. Th
 `proxy/console/`. Asset URLs contain a content hash, so browsers can cache them indefinitely.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """HTTP liveness and readiness probes. A server that has not joined a cluster serves only these."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from twisted.protocols.policies import WrappingFactory

@@ -7,8 +7,6 @@ Invariant: while `admin` has no password, only requests that certainly come from
 names are trusted. A missing header never grants trust.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Collection

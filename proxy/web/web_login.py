@@ -7,8 +7,6 @@ Against cross-site request forgery, a request that relies on the cookie and may 
 session's token, which only the console page knows.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hmac
@@ -206,7 +204,7 @@ def _parse_basic_auth(authorization: str | None) -> tuple[str, bytes]:
     try:
         user, colon, password = base64.b64decode(encoded.strip(), validate=True).partition(b":")
         name = user.decode()
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise HttpError(401, "Log in with a user and password.") from None
     if scheme.lower() != "basic" or not colon or not name:
         raise HttpError(401, "Log in with a user and password.")

@@ -3,8 +3,6 @@
 The common arities have specialized closures, so that nothing known at compile time is decided at run time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

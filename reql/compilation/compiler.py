@@ -9,11 +9,9 @@ own path in a tree that the server built.
 Compile time is linear in the number of terms, whatever their shape, and the compiler yields periodically.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 from functools import partial
-from typing import Any, Final, NoReturn, TypeVar
+from typing import Any, Final, NoReturn
 
 from rewinddb.model import datum as d
 from rewinddb.model.errors import Frame, Path, ReqlCompileError, ReqlResourceLimitError
@@ -67,8 +65,6 @@ _NOT_LIVE: Final = (
     (NEEDS_MAIN_PROCESS, "its value does not depend on rows alone"),
     (MAY_WAIT_FOREVER, "it never ends"),
 )
-
-_T = TypeVar("_T")
 
 
 class Scope:
@@ -262,9 +258,9 @@ class Compiler:
                 node.run = _yielding(node.run)
         return node
 
-    def _inside(
-        self, term: int, first: bool, literal_ok: bool, visit: Callable[[Any, Path], _T], raw: Any, path: Path
-    ) -> _T:
+    def _inside[T](
+        self, term: int, first: bool, literal_ok: bool, visit: Callable[[Any, Path], T], raw: Any, path: Path
+    ) -> T:
         legal, literal = self._writes_legal, self._literal_ok
         self._writes_legal = legal and (first or not has_trait(term, FORBIDS_WRITES | WRITES_ROWS))
         self._literal_ok = literal_ok

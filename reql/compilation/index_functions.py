@@ -3,8 +3,6 @@
 Invariant: index functions are deterministic and see only the row, so every replica computes the same keys.
 """
 
-from __future__ import annotations
-
 import json
 from functools import lru_cache
 from typing import Any, Final
@@ -189,7 +187,7 @@ def _compound_keys_of(function: Func, components: list[Func]) -> KeysOf:
         try:
             if None not in value:
                 return [index_key_bytes(value)]
-        except (ReqlError, RecursionError):
+        except ReqlError, RecursionError:
             pass
         return _omitted_keys(list(map(_key_or_stand_in, value)))
 
@@ -198,7 +196,7 @@ def _compound_keys_of(function: Func, components: list[Func]) -> KeysOf:
             values = _values(function, rows)
         except RecursionError:
             return [keys_of([row])[0] for row in rows] if len(rows) > 1 else [keys_of_row(rows[0], FAILED)]
-        return list(map(keys_of_row, rows, values))
+        return list(map(keys_of_row, rows, values, strict=True))
 
     return keys_of
 
@@ -222,7 +220,7 @@ def _key_or_stand_in(value: Any) -> bytes:
         return MISSING_KEY
     try:
         return OTHER_KEY if value is FAILED else index_key_bytes(value)
-    except (ReqlError, RecursionError):
+    except ReqlError, RecursionError:
         return OTHER_KEY
 
 

@@ -3,8 +3,6 @@
 `server/data/transactions` runs them, and docs/atomic-queries.md describes them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any, Final

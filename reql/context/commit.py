@@ -3,8 +3,6 @@
 `server/data/commit` implements it for the live data, and `server/data/attempt` for an atomic query.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import Any, Final

@@ -1,10 +1,8 @@
 """The interface through which queries read and write stored data. `server/data` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
@@ -12,8 +10,6 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.row_reservations import RowReservations
-
-T = TypeVar("T")
 
 NewError = Callable[[], ReqlError]
 
@@ -138,7 +134,7 @@ class Data(RowReader, Protocol):
     def reservations(self) -> RowReservations: ...
     @property
     def states(self) -> ReadStates: ...
-    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically[T](self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
         `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.

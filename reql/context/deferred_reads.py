@@ -1,7 +1,5 @@
 """Lets a read without a fiber wait, for the disk or for the leader's confirmation, and then run."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

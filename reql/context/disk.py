@@ -1,7 +1,5 @@
 """The interface through which queries load uncached rows without blocking the serving thread."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 

@@ -3,11 +3,9 @@
 Terms use nothing else. `app/assembly` provides the implementations; tests use fakes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
@@ -28,16 +26,11 @@ if TYPE_CHECKING:
     from rewinddb.reql.context.http_interface import HttpRequest, HttpResponse
     from rewinddb.reql.context.query_stats import Call, QueryStats
 
-T = TypeVar("T")
-
 
 class Resource(Protocol):
     """Something that a query holds, such as a subscription or a snapshot. It may be closed more than once."""
 
     def close(self) -> None: ...
-
-
-_R = TypeVar("_R", bound=Resource)
 
 
 class TableSource(Protocol):
@@ -115,7 +108,7 @@ class ScriptEngines(Protocol):
 
 
 class Threads(Protocol):
-    def run(self, env: Env, work: Callable[[], T]) -> T:
+    def run[T](self, env: Env, work: Callable[[], T]) -> T:
         """Runs a long call that releases the GIL off the reactor thread."""
 
 
@@ -268,7 +261,7 @@ class Env:
         self.parts = parts
         self._now = parts.now_s
 
-    def own(self, resource: _R) -> _R:
+    def own[R: Resource](self, resource: R) -> R:
         """Makes the query the owner of a resource that outlives the term which acquires it."""
         if self.resources is None:
             self.resources = []

@@ -3,8 +3,6 @@
 Each operation is named here, so the type checker reports a wrapper that lacks a new one.
 """
 
-from __future__ import annotations
-
 from rewinddb.model.catalog import Catalog
 from rewinddb.reql.context.data import Administration, Data, RetainedLog
 

@@ -9,8 +9,6 @@ now. Denials on a dropped table remain in force. Grants on it count only if a ta
 nobody could see or revoke them. The same holds for a database. A grant on such a namesake alone opens nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property

@@ -3,8 +3,6 @@
 The client (`server/external/http_client`) decides which addresses may be reached. This module opens no connections.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

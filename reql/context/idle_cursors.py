@@ -3,8 +3,6 @@
 No timer ends a cursor. Only a shortage of memory (`proxy/memory_relief`) or of disk space, or a purge, does.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from rewinddb.model.pacing import MaybeYield

@@ -1,7 +1,5 @@
 """An advised index, as the statistics, the slow query log and the console receive it."""
 
-from __future__ import annotations
-
 import json
 from itertools import count
 from typing import Any

@@ -4,8 +4,6 @@ It serves write batches, the inline fast paths, index functions and write hooks,
 prepared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final

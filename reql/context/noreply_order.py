@@ -1,7 +1,5 @@
 """Lets a write see the earlier `noreply` writes of its connection. `proxy/connection_order` starts it after them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ comparison. Other users are checked on every access, so a grant takes effect fro
 cached per catalog revision, which every permission change increments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ or `is_cold` (for many). They never change what a read returns: if the table or 
 read raises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

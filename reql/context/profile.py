@@ -5,11 +5,9 @@ data through `TimedData`. Terms inside functions are not timed, since they may r
 writes are. Besides RethinkDB's keys, a read task has `table`, `index` and `rows`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, Final, NoReturn, cast
 
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import JobEffects, RowBatch, WriteDeclined
@@ -54,10 +52,6 @@ def describe(node: Node) -> str:
     return f"Evaluating {'datum' if spec is None else spec.name}."
 
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
-
-
 class _TimedBatch(RowBatch):
     """Passes the commit of `batch` to `timed`, with its number of rows."""
 
@@ -95,13 +89,13 @@ class TimedData(ForwardingData):
         self.writing = self._writing
         self.write_row = _decline
 
-    def _timed(self, description: str, read: Callable[_P, _T], count: Callable[[_T], int]) -> Callable[_P, _T]:
+    def _timed[**P, T](self, description: str, read: Callable[P, T], count: Callable[[T], int]) -> Callable[P, T]:
         """`read` takes the ID of a table first, or that of an index for an index scan."""
 
-        def timed(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+        def timed(*args: P.args, **kwargs: P.kwargs) -> T:
             source_id = cast(int, args[0])
             table, index = self._index(source_id) if description == INDEX_SCAN else (self._table(source_id), None)
-            found: _T
+            found: T
             found, task = self._trace.access(description, table, index, partial(read, *args, **kwargs))
             task["rows"] += count(found)
             return found

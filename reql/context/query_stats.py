@@ -6,13 +6,11 @@ shapes that have cost least and have run least recently are dropped.
 Invariant: nothing here holds a value of a query or of a row.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 from hashlib import blake2b
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -23,7 +21,6 @@ from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.reql.context.responses import ATOM, DoneCallback, Response
 from rewinddb.reql.syntax.query_text import ShapeTexts
 
-_T = TypeVar("_T")
 _Key = tuple[str, str, str]  # user, default database, text
 
 ENTRY_BYTES: Final = 800  # of an entry's objects, without its texts
@@ -95,7 +92,7 @@ class Entry:
         totals = self.totals
         return ENTRY_BYTES + sys.getsizeof(totals.query) + len(totals.user) + len(totals.db)
 
-    def sample(self, seconds: Callable[[], float], read: Callable[..., _T], *arguments: Any) -> _T:
+    def sample[T](self, seconds: Callable[[], float], read: Callable[..., T], *arguments: Any) -> T:
         """Times an inline read."""
         start_s = seconds()
         result = read(*arguments)

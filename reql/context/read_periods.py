@@ -6,8 +6,6 @@ change of the catalog passes `with_read_periods`, so no code that grants a permi
 period of a dropped object moves to its record with the grants on it, and returns with them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final
 

@@ -6,11 +6,9 @@ and permissions always come from the live catalog, so a drop, an erasure or a re
 Invariant: a read returns the rows of this state, or raises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NoReturn, Protocol, TypeVar, cast
+from typing import Any, Final, NoReturn, Protocol, cast
 
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import ReqlOpFailedError
@@ -18,8 +16,6 @@ from rewinddb.reql.context.data import Data, Holder, NewError, RowReader
 from rewinddb.reql.context.forwarding_data import ForwardingData
 from rewinddb.reql.context.profile import untimed
 from rewinddb.reql.context.trace import Trace
-
-_T = TypeVar("_T")
 
 
 class _Query(Protocol):
@@ -100,7 +96,7 @@ class ReadState:
         if not self._users:
             self.live.states.release(self)
 
-    def run(self, read: Callable[..., _T], *arguments: Any) -> _T:
+    def run[T](self, read: Callable[..., T], *arguments: Any) -> T:
         """Calls `read` with the query at this retained state, and then returns the query to its current one."""
         env = self._env
         current, was_prepared = env.state, env.read_prepared
@@ -148,12 +144,12 @@ class _CatalogCheck:
         self._revision = rows.catalog.revision
         self._erased: tuple[int, set[int]] = self._revision, set()  # table IDs, as of a revision
 
-    def before(self, read: Callable[..., _T], check: Callable[[int], None]) -> Callable[..., _T]:
+    def before[T](self, read: Callable[..., T], check: Callable[[int], None]) -> Callable[..., T]:
         catalog, revision = self._live.catalog, self._revision
         if catalog is self._rows.catalog:  # an atomic query, which conflicts with such changes
             return read
 
-        def checked(source_id: int, *arguments: Any, **options: Any) -> _T:
+        def checked(source_id: int, *arguments: Any, **options: Any) -> T:
             if catalog.revision != revision:
                 check(source_id)
             return read(source_id, *arguments, **options)

@@ -4,8 +4,6 @@ This module holds only data and interfaces and does no I/O, so `reql` and `proxy
 depending on sockets, fibers or each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, Protocol
 

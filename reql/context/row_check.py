@@ -1,7 +1,5 @@
 """How a batch checks its rows against a table's constraints, and the one error with which they refuse a row."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 

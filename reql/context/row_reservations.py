@@ -9,8 +9,6 @@ It therefore reserves the row. Reservations serve progress only, and safety neve
 them, such as an undo, makes the holder compute again. A fiber holds one at most, so there is no deadlock.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

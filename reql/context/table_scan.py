@@ -1,7 +1,5 @@
 """Reads all rows of a table with bounded memory, for checks that are not part of a ReQL stream."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The task tree in which a profiled query records its timings."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NotRequired, TypedDict

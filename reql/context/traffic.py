@@ -3,8 +3,6 @@
 Counting costs one addition per read or chunk. Rates are derived by sampling.
 """
 
-from __future__ import annotations
-
 from rewinddb.reql.syntax.chunk_size import FIRST_ROWS, fitting_rows
 
 

@@ -1,7 +1,5 @@
 """Lets a fiber wait for a time, as between two polls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Protocol

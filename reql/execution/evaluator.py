@@ -3,8 +3,6 @@
 Streams continue in a StreamCursor or a FeedCursor. The terms themselves are implemented in `terms/`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from contextlib import nullcontext
 from functools import partial
@@ -144,7 +142,7 @@ class StreamCursor:
         IDLE_CURSORS.pop(self, None)
         try:
             response = self._env.respond(self._batch, self._limits.later)
-        except (Exception, Interrupted):
+        except Exception, Interrupted:
             call.record_error()
             raise
         call.record_response(response)
@@ -477,7 +475,7 @@ class ReqlEvaluator:
             answer = self._execute(shape, parameters, context, call, parts)
         except NotLeader:  # it is forwarded, and recorded where it runs
             raise
-        except (Exception, Interrupted):
+        except Exception, Interrupted:
             call.record_error()
             raise
         if isinstance(answer, DeferredResponse):

@@ -5,8 +5,6 @@ need to wait, falls back to the general path.
 `tests/reql/execution/test_point_get.py` checks that both paths return the same responses.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
@@ -78,7 +76,7 @@ def compile_point_get(root: Node, texts: ShapeTexts | None) -> PointGet | None:
                 if stats.revision < 0:
                     readers[user] = stats = world.query_stats.entry(user, texts, parameters)
                 row = stats.sample(world.seconds, data.get, table_id, key)
-        except (ReqlError, RewindError):
+        except ReqlError, RewindError:
             return None  # the general path raises it again, with its backtrace
         traffic.read += 1
         stats.inline_reads += 1

@@ -4,8 +4,6 @@ As in `point_get`, a query that fails, would block or runs too long restarts on 
 such queries have no side effects. One that misses the cache waits for the disk, and then runs again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

@@ -4,8 +4,6 @@ A channel holds every change that may concern a feed. Those that the feed's filt
 must not count towards its queue size, so a feed that falls behind moves its changes through a `Backlog`.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from itertools import count

@@ -4,8 +4,6 @@ A stalled subscriber keeps its changes alive, and its queue counts only their te
 large, so only the most recent is kept. A feed that comes later derives it again.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final, Protocol
 from weakref import ref

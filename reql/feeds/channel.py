@@ -10,8 +10,6 @@ it. Its serialized form is computed for the first reader and cached for the othe
 A feed that filters or squashes, and falls behind by its queue size, moves its changes to a `Backlog` of its own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from operator import attrgetter
 from typing import Any, Final, Protocol

@@ -8,8 +8,6 @@ may already have been built for another reader. `next_batch` blocks its fiber, a
 and feeds with timers.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.errors import ReqlOpFailedError, ReqlResourceLimitError

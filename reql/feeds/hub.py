@@ -16,8 +16,6 @@ that yielded before sending. A pause ends early once as many writes are waiting 
 their clients have nothing else in flight.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext

@@ -7,8 +7,6 @@ faster.
 Invariant: no overflow is reported. A feed that falls behind gets the net difference to the shared ranking.
 """
 
-from __future__ import annotations
-
 import weakref
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 It has no queue. It keeps the result that its subscriber has, and reports the difference to the latest one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import lru_cache

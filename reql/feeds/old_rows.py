@@ -3,8 +3,6 @@
 Invariant: a row that cannot be found is UNKNOWN, never absent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import Enum
 from typing import Final

@@ -5,8 +5,6 @@ union need no common order. A part is `<log index>-<ordinal>[.<copies>]t<table I
 hex. The stretch (`model/stretches`) is that of the highest log index.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple

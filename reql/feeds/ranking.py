@@ -8,8 +8,6 @@ of each batch of a write (rdb_batched_replace).
 Invariant: each element's offsets refer to the list that results from the elements before it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from itertools import chain, groupby, zip_longest

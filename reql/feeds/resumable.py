@@ -7,8 +7,6 @@ A replayed change without its old row replaces every copy that the subscriber ha
 other parts of a union. The parts therefore replay in one log order, and none continues live before all have finished.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from math import inf
 from typing import Any, Final

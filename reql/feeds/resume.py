@@ -3,8 +3,6 @@
 Invariant: the replay is complete, or it fails. An old row that was erased or cannot be found is reported as such.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple

@@ -17,8 +17,6 @@ A thousand feeds on `filter({"room": ...})` share one key space, in which a rout
 That write takes two lookups. The first feed reports a removal, the second an addition, and the others do not run.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter
 from collections.abc import Iterable
@@ -168,7 +166,7 @@ class Router:
         """Returns the channels that each row concerns, possibly with repetitions."""
         rows, index = self._decode(texts), self._space.index_function
         index_keys = [[key] for key in primary_keys] if index is None else index.keys_of(rows)
-        return list(map(self._channels_of, rows, index_keys))
+        return list(map(self._channels_of, rows, index_keys, strict=True))
 
     def _channels_of(self, row: Any, keys: list[bytes]) -> Iterable[FeedChannel]:
         fields, _, shape = self._space

@@ -3,8 +3,6 @@
 The JSON output for a change is cached on its link, so only the first of several identical feeds computes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """A row change as all feeds of a table share it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -4,8 +4,6 @@ Invariant: that output depends on nothing but the part's text, its literals and 
 shares nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -3,8 +3,6 @@
 A feed stream never blocks; an empty chunk means that there are no changes yet. The cursor does the waiting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Any, Final, NamedTuple
 
@@ -279,7 +277,7 @@ class PolledFeed(FeedStream):
         if self._polls != self.feed.channel.polls:
             try:
                 found = self._differences(self._env)  # may yield to the reader, which replaces `_found`
-            except (ReqlError, RewindError):
+            except ReqlError, RewindError:
                 return True  # the reader runs into the same error
             self._found += found
         if len(self._found) > self.options.queue_size:

@@ -1,7 +1,5 @@
 """Reads one table's writes from the retained log, for resumed changefeeds."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ double the time. Names are those of `karney`; c1 to c6 are series coefficients, 
 at the first and second point.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import atan2, hypot, sqrt
 

@@ -3,8 +3,6 @@
 This is a fast path of `geodesy.distance`. A result of None falls back to that function.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from importlib.util import find_spec

@@ -5,8 +5,6 @@ crossings that are not bit-identical bound a segment. Current S2 merges nearby c
 arithmetic of the S2 of 2011. It is slow and is used only for lines that reach the boundary.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from itertools import starmap

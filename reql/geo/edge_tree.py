@@ -7,8 +7,6 @@ Consecutive edges lie close together, so a tree of boxes over runs of them needs
     level 0   one box for each edge
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 
@@ -52,7 +50,7 @@ class EdgeTree:
 def _box_of(a: Vector, b: Vector) -> _Box:
     """An arc of angle t is at most 1 - cos(t/2) from its chord, which is below sin²(t/2) = chord² / 4."""
     margin = distance2(a, b) / 4 + ROUNDING
-    (x0, y0, z0), (x1, y1, z1) = map(min, a, b), map(max, a, b)
+    (x0, y0, z0), (x1, y1, z1) = map(min, a, b, strict=True), map(max, a, b, strict=True)
     return x0 - margin, y0 - margin, z0 - margin, x1 + margin, y1 + margin, z1 + margin
 
 

@@ -7,8 +7,6 @@ differently. This code is slow, so predicates use it only for points that touch 
 An edge may be so short that the squared length of its normal is 0. It is then treated as its endpoints.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Sequence
 

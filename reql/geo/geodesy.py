@@ -3,8 +3,6 @@
 Lengths are in metres internally, and are converted on input and output.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from functools import lru_cache
@@ -37,7 +35,7 @@ class Ellipsoid:
         """Metres along the surface."""
         try:
             return self._geodesics.distance(*a, *b)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             fail(NON_FINITE_MESSAGE)
 
     def distances(self, vectorized: Any, points: Any, other: geo.Position) -> list[float]:
@@ -51,7 +49,7 @@ class Ellipsoid:
         """Returns the point `distance` metres from `start` along an azimuth (degrees from north)."""
         try:
             return self._geodesics.at(*start, azimuth, distance)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             fail(NON_FINITE_MESSAGE)
 
 

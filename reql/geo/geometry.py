@@ -3,8 +3,6 @@
 This module handles only coordinates; their meaning on the sphere is in `shapes`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

@@ -5,8 +5,6 @@ descendants form a contiguous ID range around it. Keys only narrow the search: l
 coverings may differ between S2 versions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ latitude, lambda the longitude, and sigma and omega the arc and longitude on the
 -0 into 0, unlike `max(x, 0.0)`; the arc tangent of -0 would be on the other side of the sphere.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from typing import Final

@@ -3,8 +3,6 @@
 Both are the same bindings of the same library. Only features that both provide may be used.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Any, Final

@@ -4,8 +4,6 @@ Each sum is evaluated in the same order as in the GeographicLib of 2013, to matc
 expansion parameter of a geodesic, and `n` the third flattening of the ellipsoid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

@@ -3,8 +3,6 @@
 Edges are great circle arcs. Every shape that `shape_of` returns is valid.
 """
 
-from __future__ import annotations
-
 import math
 from itertools import pairwise
 from operator import sub
@@ -322,7 +320,7 @@ def _touches(point: Point, other: Shape, pace: MaybeYield) -> bool:
         is_inside = other.surely_contains(point)
         if is_inside is not None:
             return is_inside
-    gap = max(map(abs, map(sub, s2.S2Point_ToRaw(_projected(point, other)), point.raw)))
+    gap = max(map(abs, map(sub, s2.S2Point_ToRaw(_projected(point, other)), point.raw, strict=True)))
     return gap <= TOUCH_TOLERANCE and nearest(point, other, pace) is None
 
 

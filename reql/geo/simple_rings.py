@@ -4,8 +4,6 @@ A gnomonic projection maps great circles to straight lines, so both tests reduce
 return None and are left to S2.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from typing import Final

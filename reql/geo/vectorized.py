@@ -4,8 +4,6 @@ Invariant: every value is computed by the same steps as in `karney`, so results 
 None and are left to the scalar code. Trigonometric functions come from `math` where numpy's round differently.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
@@ -29,7 +27,7 @@ def _rounding_like_math(ufunc: Any, function: Callable[..., float]) -> Callable[
     tried = [np.linspace(-3.1, 3.1, ROUNDING_SAMPLES), np.linspace(1.9, -2.3, ROUNDING_SAMPLES)][: ufunc.nin]
 
     def one_by_one(*values: Numbers) -> Numbers:
-        return np.fromiter(map(function, *(value.tolist() for value in values)), float, len(values[0]))
+        return np.fromiter(map(function, *(value.tolist() for value in values), strict=True), float, len(values[0]))
 
     return ufunc if np.array_equal(ufunc(*tried), one_by_one(*tried)) else one_by_one
 

@@ -1,7 +1,5 @@
 """Index advice: plans a scan as if the fields that it filters or sorts by had indexes, alone or together."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from itertools import takewhile

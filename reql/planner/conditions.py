@@ -10,8 +10,6 @@ A part that is not understood becomes UNKNOWN, which is always safe, because the
     (row["a"] == 1) | (row["b"] > row["c"])     AnyOf(a == 1, UNKNOWN)     any row may pass
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from itertools import pairwise, takewhile

@@ -1,7 +1,5 @@
 """What a scan reports to the run of a live query, so that the query depends only on what can change its result."""
 
-from __future__ import annotations
-
 from typing import Protocol, cast
 
 from rewinddb.reql.context.env import Env

@@ -10,8 +10,6 @@ Routing skips a feed for rows that its filter rejects, and must not hide an erro
     (row["n"] + 1 > 0) & (row["room"] == 1)     fails, so the feed must receive the rows of every room
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The cost of plans. There are no statistics: a plan's entries are counted, up to a budget that grows with the work."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.model.errors import ReqlOpFailedError

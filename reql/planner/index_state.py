@@ -1,7 +1,5 @@
 """Reads the index entries and rows of a plan, and yields in proportion to that work."""
 
-from __future__ import annotations
-
 from itertools import compress
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Finds the right rows of a join through an index, for one left row at a time (`Rule.JOIN_LOOKUP`)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Final
 

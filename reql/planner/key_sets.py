@@ -10,8 +10,6 @@ Null and a missing value have stand-in keys, so unions and intersections also te
     (row["a"] == 1) | (row["b"] == 2)     no restriction, since either field may have any value; see `alternatives`
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The types that rules, reads, profiles and index advice share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Evaluates the condition of a predicate within a running query."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.errors import ReqlError, ReqlNonExistenceError

@@ -1,7 +1,5 @@
 """The literal prefix of a regular expression (`Rule.PREFIX`)."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Translates the comparisons of a filter to the rows from which earlier steps and joins have made its input."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 

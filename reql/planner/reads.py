@@ -4,8 +4,6 @@ Invariant: a row that passes the filters is returned exactly once. A read only e
 so it can leave any chunk, or all the rest, to the scan.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable
 from contextlib import closing

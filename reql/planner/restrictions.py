@@ -1,7 +1,5 @@
 """What the filters of one scan require of its rows, derived once for its plans, its errors and its dependencies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

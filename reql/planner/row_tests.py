@@ -4,8 +4,6 @@ Invariant: no plan skips a row that a `KeyTest` of the query's indexed subjects 
 error of a filter counts only for those rows, in a scan too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from itertools import compress

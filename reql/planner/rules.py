@@ -1,7 +1,5 @@
 """Lists the exact plans for the keys that filters allow. Reads no data."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -8,8 +8,6 @@ For `filter({"org": 1}).order_by("t").limit(20)`, a table scan tries these in tu
 3. Read all rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

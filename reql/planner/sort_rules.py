@@ -12,8 +12,6 @@ encoding of `model/keys`:
 The filter fixes the shop, so the entries with that prefix are already in the order of the price.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -16,8 +16,6 @@ Take `order_by(r.desc("t")).limit(3)`, on an index with these entries:
 The result is g, b, c. The first read alone would have given g, f, e.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Final

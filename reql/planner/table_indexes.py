@@ -1,7 +1,5 @@
 """What the indexes of a table compute. The planner chooses an index by its function, never by its name."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rewinddb.model.catalog import Index, Table

@@ -3,8 +3,6 @@
 The analysis reads only the query's text, so it is safe for any user and for queries that have already ended.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any, Final

@@ -5,8 +5,6 @@ emitters are only optimizations. Evaluation order does not matter, since a row t
 closures.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Set
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple

@@ -4,8 +4,6 @@ Any stream may keep state, so this follows references instead of asking each kin
 are rarely uniform enough for a sample, but does not enter what queries share, such as the catalog and compiled terms.
 """
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from itertools import compress
@@ -42,7 +40,7 @@ def measure_bytes(roots: list[Any], maybe_yield: MaybeYield) -> int:
         sizes = list(map(getsizeof, values))
         total += sum(sizes)
         is_entered = map(_IS_ENTERED.__getitem__, map(type, values))
-        for value in compress(values, map(max, is_entered, map(SHARED_BYTES.__le__, sizes))):
+        for value in compress(values, map(max, is_entered, map(SHARED_BYTES.__le__, sizes), strict=True)):
             if id(value) in seen:
                 total -= getsizeof(value)
             else:

@@ -4,8 +4,6 @@ The message prints the whole row. A filter over a million rows without the field
 never reads it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

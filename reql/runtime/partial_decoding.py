@@ -4,8 +4,6 @@
 The fields of a large row, and paths within them, come from `model/lazy_row`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from itertools import repeat

@@ -8,8 +8,6 @@
 A compiled query serves all values of its literals, so a path has `Parameter`s until it is resolved for one query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
@@ -126,7 +124,7 @@ def _fields_in(raw: list[Any], at: int) -> _FieldsWithPaths | None:
         variables, body = raw[1]
         found: list[tuple[Any, ...]] = []
         _walk(body, variables[1][at], found)
-    except (_ReadsWholeRow, LookupError, TypeError, ValueError):
+    except _ReadsWholeRow, LookupError, TypeError, ValueError:
         return None
     paths = [path for path in found if path[0].__class__ is str]
     fields = _FieldsWithPaths(path[0] for path in paths)

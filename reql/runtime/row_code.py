@@ -7,8 +7,6 @@ generated.
 Query content enters the generated source only as the `repr` of a string, number, boolean or null.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any, Final

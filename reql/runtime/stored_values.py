@@ -3,8 +3,6 @@
 All but grouped data are lazy references: no rows are read until they are needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any

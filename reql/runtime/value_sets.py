@@ -1,7 +1,5 @@
 """Tests whether an array has a value, through a set if a query searches the same array repeatedly."""
 
-from __future__ import annotations
-
 from itertools import repeat
 from typing import Any, Final
 

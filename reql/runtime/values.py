@@ -4,8 +4,6 @@ A conversion (`as_*`) takes (env, value) and returns the converted value, or rai
 backtrace. The compiler adds the argument's position.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

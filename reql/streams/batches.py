@@ -3,8 +3,6 @@
 The limits are query options with RethinkDB's names and defaults (rdb_protocol/batching.cc).
 """
 
-from __future__ import annotations
-
 from math import inf
 from typing import Any, Final
 

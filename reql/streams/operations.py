@@ -3,8 +3,6 @@
 Both work on whole chunks, and retain no row longer than needed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from math import inf
 from typing import Any, Final, NamedTuple

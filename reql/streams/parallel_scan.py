@@ -7,8 +7,6 @@ key order, in place of the rows.
 Invariant: the result is identical to that of a serial scan, to the last digit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

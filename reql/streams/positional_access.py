@@ -3,8 +3,6 @@
 Negative positions count from the end, and so require a known length.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model import datum as d

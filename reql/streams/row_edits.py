@@ -6,8 +6,6 @@ Here the operations get {"n": 1} in place of the row, and return {"m": 2, "n": 1
 other members of the row except `body` are copied into it as text. If a `pluck` follows, they are not needed at all.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -3,8 +3,6 @@
 Terms obtain any kind of sequence through `as_stream`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 

@@ -3,8 +3,6 @@
 A limit can be applied before any such step, and a filter or sort before those that keep the fields that it reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ After a `group` operation it is a dict from hashable group to (group, rows), and
 each group.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import repeat
 from math import inf, prod

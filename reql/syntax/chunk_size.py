@@ -4,8 +4,6 @@ Queries whose terms may be slow for a single row start with one row per chunk. A
 shrink them if they take too long. The size of the next rows is estimated from the last ones.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise

@@ -6,8 +6,6 @@ A part with too many containers is split into its members without building them,
 parsing it. Small neighbors are then parsed together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final
 

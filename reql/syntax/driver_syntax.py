@@ -5,8 +5,6 @@ written out only if both drivers have all its terms in a known form. Any other i
 `index_status` returns.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from abc import ABC, abstractmethod

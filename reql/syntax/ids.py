@@ -1,7 +1,5 @@
 """The term IDs of the wire protocol (RethinkDB's ql2.proto). They are defined only here."""
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

@@ -6,8 +6,6 @@ would take five times the memory, and scanning and freeing them would take as lo
 Invariant: the query has the same result as with decoded rows. Anything unusual is left to `parse_query`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -8,8 +8,6 @@ The garbage collector would scan the new objects in steps of 0.1 s, and all of t
 and the compiler have them collected and frozen in small steps (`garbage_collector`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

@@ -3,8 +3,6 @@
 Invalid literals are left to the compiler, which knows the path to report.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from typing import Any, Final

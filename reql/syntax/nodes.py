@@ -1,7 +1,5 @@
 """Compiled term nodes, the server's extensions to raw term trees, and helpers that set error paths."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple
 

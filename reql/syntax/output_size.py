@@ -4,8 +4,6 @@ With a finite bound, values need not be measured before serialization (see `mode
 is infinite. A row's text has at least two bytes, so constants count as half their length.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from math import inf
 from typing import Any, Final

@@ -7,8 +7,6 @@ very many terms is parsed by `dense_json`.
 Invariant: parsing in chunks gives the same result or error as `orjson.loads` on the whole text.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, Final

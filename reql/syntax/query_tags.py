@@ -1,7 +1,5 @@
 """Takes the run option `tags` out of a query before its shape is looked up, since they differ with each request."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 

@@ -3,19 +3,15 @@
 Invariant: a template is used only after the parser has confirmed that the gaps in it are the query's literals.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 import orjson
 
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import literal
 from rewinddb.reql.syntax.nodes import MISSING
-
-Shape = TypeVar("Shape")
 
 MAX_TEMPLATES: Final = 1000
 MAX_WRITE_BYTES: Final = 16 << 10  # a document that contains terms is parsed twice
@@ -43,7 +39,7 @@ may_write_one_row: Final = re.compile(b"%b|%b" % (_ANY_INSERT, _ANY_CHANGE)).mat
 """Matches an insert into a named table, except one of an array, and a change of one of its rows."""
 
 
-class QueryTemplates(Generic[Shape]):
+class QueryTemplates[Shape]:
     """Wraps `parse`, which returns a query's compiled shape and its literals, or None if that is not compiled yet."""
 
     def __init__(self, parse: Callable[[bytes], tuple[Shape, list[Any]] | None]) -> None:

@@ -6,8 +6,6 @@ Invariant: names are shown, data never. Names are those of databases, tables, in
 the query selects or changes. Nested keys, and keys that look like an address or a token, count as data.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

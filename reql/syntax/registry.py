@@ -4,8 +4,6 @@ A term is declared once, with `@term` (a function of evaluated arguments) or `@s
 control flow and functions). Bodies call `fail*` and never build paths; the compiler adds them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial

@@ -12,8 +12,6 @@ For example, both queries on the left have the shape on the right, with the para
     r.table("t").get("x")     [16, [[15, ["t"]], "x"]]        [16, [[15, ["t"]], [0, 0]]]
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -74,7 +72,7 @@ def lift(query: list[Any], pace: MaybeYield = never_yield) -> tuple[ShapeKey | N
     try:
         _lift_inside(query, 1, True, parameters, {})  # noqa: FBT003 (hot)
         text = orjson.dumps(query)
-    except (NotCacheable, TypeError):  # orjson raises TypeError beyond 254 levels
+    except NotCacheable, TypeError:  # orjson raises TypeError beyond 254 levels
         return None, parameters
     if len(text) > MAX_KEY_BYTES or (b'"array_limit"' in text and _is_over_array_limit(query, parameters)):
         return None, parameters

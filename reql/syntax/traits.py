@@ -3,8 +3,6 @@
 Other modules query traits with `registry.has_trait` instead of keeping lists of terms. A new property is a new bit.
 """
 
-from __future__ import annotations
-
 from itertools import count
 from typing import Final
 

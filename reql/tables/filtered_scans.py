@@ -4,8 +4,6 @@ Invariant: a row that some plan of the query would skip raises no error, whichev
 the filters rule out by their keys (`planner/row_tests`), and those after the last row of a limit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 Each candidate row is read once and tested against the current value of the index function.
 """
 
-from __future__ import annotations
-
 import heapq
 import math
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ current when the batch is proposed. Nothing blocks before `flush`. The new value
 two steps. If that takes long, it is computed outside the batch, and used only if the row's text is then the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial

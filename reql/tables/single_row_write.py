@@ -14,8 +14,6 @@ the cache. In a fiber, it waits for the disk and then takes the fast path again.
     table.insert(row, return_changes=True)        the general path, which is chosen when the query is compiled
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -69,7 +67,7 @@ def write_inline(
     env.may_defer_response = True
     try:
         result = write(env)
-    except (ReqlError, RewindError):
+    except ReqlError, RewindError:
         return None  # no effect: errors and misses precede the proposal, or reject it
     if result is None:
         return None
@@ -113,7 +111,7 @@ def insert_runner(node: Node) -> Run:
             if env.data.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row, _give_up)
-        except (ReqlError, NeedsYield):
+        except ReqlError, NeedsYield:
             return None
         if not _commit(env, source, key, None, text, durability):
             return None

@@ -4,8 +4,6 @@ Between chunks a scan holds only its last key. Every read is prepared here, whic
 (`context/read_state`). If its table or index is dropped meanwhile, the next chunk raises.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Any, Final

@@ -9,8 +9,6 @@ filter, nothing of that batch is written.
 The state is kept only while more may be read, so a short write needs no view.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from contextlib import closing
 
@@ -34,7 +32,7 @@ def write_chunks(env: Env, stream: Stream, function_reads: bool = False) -> Iter
         yield from batch
 
 
-def for_each_chunks(env: Env, stream: Stream) -> Generator[Rows, None, None]:
+def for_each_chunks(env: Env, stream: Stream) -> Generator[Rows]:
     """Yields the chunks of a sequence between which the query runs other writes. The caller must close it."""
     chunks = stream.chunks(env)
     batch, reads_more = _next_batch(env, chunks, stream)

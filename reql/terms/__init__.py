@@ -3,8 +3,6 @@
 Modules that the terms do not depend on import `has_trait` from here, which guarantees that all terms are registered.
 """
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 

@@ -1,7 +1,5 @@
 """Terms that create, drop and list databases and tables, and `grant` (terms/db_table.cc, auth/grant.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -3,8 +3,6 @@
 Rows for which the function raises a non-existence error are skipped. A group with only such rows is omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import reduce as fold_left
 from operator import add

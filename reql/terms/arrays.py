@@ -4,8 +4,6 @@ Input arrays are never modified. Positions between elements (insert_at, splice_a
 elements (change_at, delete_at); negative ones count from the end.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import compress
 from operator import not_

@@ -1,7 +1,5 @@
 """The `changes` term: builds the feed that matches the stream it is called on (terms/seq.cc, changefeed.cc)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace

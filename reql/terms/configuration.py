@@ -3,8 +3,6 @@
 The shard count is only stored and reported. A server keeps all rows in one store, so changing it moves no data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ RethinkDB's backtrace points at the argument. So each run stores the argument's 
 where `Node.producer` finds it. The node itself cannot store it, since concurrent queries share their compiled form.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model import datum as d

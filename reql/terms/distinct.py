@@ -3,8 +3,6 @@
 On an index it is a skip scan, which jumps from value to value however many rows share each.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ They handle arrays, and short streams that the function creates and consumes its
 back to the closures.
 """
 
-from __future__ import annotations
-
 from functools import reduce
 from itertools import compress
 from operator import add, not_

@@ -3,8 +3,6 @@
 Unexpected data makes the generated code bail out on that row. An unsupported form of a term falls back to its closure.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

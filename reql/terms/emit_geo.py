@@ -3,8 +3,6 @@
 Distances are computed for the whole chunk before the loop; those that the batch leaves out are computed in it.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

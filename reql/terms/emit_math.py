@@ -3,8 +3,6 @@
 Ordinary numbers are computed inline. Everything else calls the functions in `terms/math`.
 """
 
-from __future__ import annotations
-
 from math import ceil, floor
 from typing import Any
 

@@ -3,8 +3,6 @@
 Row-independent work, such as compiling a regular expression, is done once per chunk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final
 

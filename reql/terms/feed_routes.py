@@ -4,8 +4,6 @@ An error before `changes` only omits a row. One after it ends the feed, so those
 cannot fail (`planner/error_free`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from math import prod

@@ -3,8 +3,6 @@
 The result is that of the `get_field` term, without the cost of a call per row.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Adds a filter to a stream, as close to the table as its result allows."""
 
-from __future__ import annotations
-
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Plan, RowFilter
 from rewinddb.reql.planner.pushdown import ImpliedFilter, Origin, kept_origin, left_origin

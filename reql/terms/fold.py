@@ -1,7 +1,5 @@
 """The `fold` term: an ordered reduction that can also emit rows (terms/seq.cc, datum_stream/fold)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model import datum as d

@@ -1,7 +1,5 @@
 """The `for_each` term: runs a write per row and merges the results (terms/writes.cc, datum_t's stats_merge)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from typing import Any
 

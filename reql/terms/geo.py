@@ -3,8 +3,6 @@
 All returned geometries are valid. Except for `point`, results may differ in the last bit between machines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The `group` and `ungroup` terms (terms/seq.cc, type_manip.cc; shards.cc for how rows are assigned to groups)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from itertools import product
 from typing import Any, Final

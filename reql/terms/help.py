@@ -1,7 +1,5 @@
 """One-line descriptions of the ReQL terms, for the console's editor."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.reql.syntax.ids import Term

@@ -4,8 +4,6 @@ Network and response failures are non-existence errors, so `default` can handle 
 errors.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final, NoReturn
 from urllib.parse import quote
 

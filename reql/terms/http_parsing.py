@@ -3,8 +3,6 @@
 Parse failures raise BadResponse with RethinkDB's message, and with the body as text where that helps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """Terms on secondary indexes and write hooks (terms/sindex.cc, write_hook.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NotRequired, TypedDict

@@ -3,8 +3,6 @@
 Scripts run in `world.javascript`. This module only converts arguments and results.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Join terms: inner_join, outer_join, eq_join and zip (terms/rewrites.cc, datum_stream/eq_join)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Set
 from itertools import chain, islice, product
 from typing import Any, Final
@@ -469,7 +467,7 @@ class EqJoin(Stream):
 
 def _pairs(lefts: list[Any], names: list[Any], rights: dict[Any, list[Any]]) -> list[tuple[Any, Any]]:
     """Pairs each left row with the right rows of its key, of which an index may have any number."""
-    return list(chain.from_iterable(map(product, zip(lefts), map(rights.__getitem__, names))))
+    return list(chain.from_iterable(map(product, zip(lefts), map(rights.__getitem__, names), strict=True)))
 
 
 def _regrouped(values: Iterable[Any], matches: dict[Any, list[bytes]]) -> dict[Any, list[Any]]:

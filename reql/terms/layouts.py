@@ -3,8 +3,6 @@
 Parsing is independent of the cluster. `Layout.check` then tests the layout against the current list of servers.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 `reql/feeds/live` is the subscriber's side, and `server/data/live` decides when the read runs again.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, Final
 

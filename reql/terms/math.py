@@ -3,8 +3,6 @@
 Results are in canonical form and equal those of double arithmetic, even where Python computes with ints.
 """
 
-from __future__ import annotations
-
 import math
 import operator
 from collections.abc import Callable, Iterable, Iterator

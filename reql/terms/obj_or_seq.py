@@ -16,8 +16,6 @@ Each term is written once, as a function of one object. This module extends it t
 `reads`, `step` and `growth` evaluate no row. They describe the term to the scan, the planner and the size checks.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -3,8 +3,6 @@
 Input objects are never modified.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ Without the option `index`, rows are sorted in memory, within the array limit; t
 terms do not need. With it, rows come in index order, and further fields only break ties.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from rewinddb.model import datum as d

@@ -4,8 +4,6 @@ A spec is a field name, a list of specs, or an object that maps names to nested 
 field. Specs apply to each element of a nested array, but not of the outermost value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

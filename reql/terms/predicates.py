@@ -3,8 +3,6 @@
 A row that raises a non-existence error does not match, unless the filter's `default` says otherwise.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from itertools import compress, repeat
 from operator import contains

@@ -1,7 +1,5 @@
 """Terms with random results: random, sample and uuid (terms/random.cc, uuid.cc). The RNG comes from `env`."""
 
-from __future__ import annotations
-
 import sys
 from itertools import chain
 from typing import Any

@@ -3,8 +3,6 @@
 Offsets are in UTF-8 bytes, as RE2 reports them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from functools import lru_cache, partial

@@ -1,7 +1,5 @@
 """Terms that search a sequence: is_empty, contains and offsets_of (terms/arr.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Terms that select stored data: db, table, get, get_all and between (terms/db_table.cc, seq.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial

@@ -1,7 +1,5 @@
 """Sequence transformations and generators: map, concat_map, filter and range (terms/seq.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final, NamedTuple

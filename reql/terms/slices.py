@@ -3,8 +3,6 @@
 Skipped rows of a stored table are never decoded.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.reql.context.env import Env

@@ -3,8 +3,6 @@
 Those terms still run as usual. Their arguments are evaluated here as well, and so must be deterministic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ Rows are normally sorted by precomputed native keys. If a function fails, they a
 that it is evaluated only where the order depends on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cmp_to_key
 from typing import Any, NamedTuple

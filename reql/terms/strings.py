@@ -3,8 +3,6 @@
 Positions count characters, not bytes.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Date and time terms (terms/time.cc). The calendar arithmetic is in `model.pseudo_time`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model import datum as d

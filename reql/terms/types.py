@@ -1,7 +1,5 @@
 """Type terms: type_of, coerce_to, info, binary, minval and maxval (terms/type_manip.cc, datum_terms.cc)."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any, Final, NotRequired, TypedDict
@@ -252,7 +250,7 @@ def _plain_object(pairs: list[Any]) -> dict[str, Any] | None:
         return None
     try:
         out = dict(pairs)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     is_plain = len(out) == len(pairs) and set(map(type, out)) <= _STRINGS and d.PTYPE_KEY not in out
     return out if is_plain else None

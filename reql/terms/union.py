@@ -1,7 +1,5 @@
 """The `union` term: interleaves, concatenates or merges streams (datum_stream/union, ordered_union)."""
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Write terms: insert, update, replace, delete and sync (terms/writes.cc, rewrites.cc, val.cc)."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final, NoReturn
 

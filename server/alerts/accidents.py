@@ -8,8 +8,6 @@ A run that repeats a reported one, or that looks like steady traffic, is only lo
 that. Their history is still protected.
 """
 
-from __future__ import annotations
-
 import logging
 import re
 import shlex

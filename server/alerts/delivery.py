@@ -1,7 +1,5 @@
 """Delivers notifications over HTTP or SMTP. All functions block, so the service calls them in a thread."""
 
-from __future__ import annotations
-
 import base64
 import json
 import logging

@@ -1,7 +1,5 @@
 """The system documents of alerting: targets, and alerts with their delivery state."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import field

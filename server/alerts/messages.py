@@ -3,8 +3,6 @@
 Every message about an alert carries the same key, so that receivers can deduplicate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

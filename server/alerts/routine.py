@@ -3,8 +3,6 @@
 Routine belongs to a *shape*: one user, text and table. It covers about the amount that the shape usually writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from operator import attrgetter
 from typing import Final

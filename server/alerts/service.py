@@ -5,8 +5,6 @@ in flight at a time, and an unreachable target gets everything later. A duplicat
 deposed before it has recorded a delivery.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

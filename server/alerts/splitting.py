@@ -1,7 +1,5 @@
 """Divides a long text for targets that limit its length, without cutting a `command`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates a server's alert service, and decides which alerts this server sends."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final

@@ -7,8 +7,6 @@
 A target is notified whenever an alert's state differs from the one that it last received. This module does no I/O.
 """
 
-from __future__ import annotations
-
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Mapping

@@ -4,8 +4,6 @@ An alert is often about the log or the disk, so a change takes effect at once, a
 record is lost with its server, the next leader sends the alert again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Only `admin` has access, because many services' URLs are secrets, and a row make
 connections.
 """
 
-from __future__ import annotations
-
 import re
 from email.utils import parseaddr
 from typing import Any, Final

@@ -4,8 +4,6 @@ The alert service runs on that loop, and a single server has no other member to 
 loop answers. The service takes over the alert once the loop runs again, and resolves it.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Has the leader confirm that this member's catalog is current, before a login (see `proxy/logins`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

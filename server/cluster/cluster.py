@@ -4,8 +4,6 @@ The leader makes all decisions, from the replicated documents and the members' r
 status. A single server runs the same code as a cluster of one.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping

@@ -5,8 +5,6 @@ outdated read. A leader knows that from its lease, or else from a quorum. `on_fo
 other members. A query that has already written is never retried.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

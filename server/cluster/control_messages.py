@@ -6,8 +6,6 @@ It may be lost, and a member ignores the kinds that its version does not know.
 Invariant: a letter keeps its meaning in all versions, because they run together during an upgrade.
 """
 
-from __future__ import annotations
-
 from enum import Enum, unique
 from typing import Final
 

@@ -7,8 +7,6 @@ mistake.
 Those callers are not authenticated, so the check applies only to a directory that was empty at this startup.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from pathlib import Path

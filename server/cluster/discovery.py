@@ -3,8 +3,6 @@
 Only a data directory that has never been written to searches for a cluster; any other keeps its membership.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

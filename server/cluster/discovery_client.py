@@ -1,7 +1,5 @@
 """The client side of peer discovery: sends requests to cluster ports, authenticated by `cluster.secret_file`."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

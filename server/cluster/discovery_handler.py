@@ -4,8 +4,6 @@ An empty server at a member's address replaces that member under a new ID. This 
 needs a quorum.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable

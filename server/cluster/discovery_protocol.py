@@ -7,8 +7,6 @@ may return without its disk. DESIGN.md has the proof.
 This module does no I/O. Nothing is ever concluded from the absence of a response.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from ipaddress import ip_address

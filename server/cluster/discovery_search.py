@@ -3,8 +3,6 @@
 Invariant: promises and accepted proposals are durable before they are reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 

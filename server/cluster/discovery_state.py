@@ -1,7 +1,5 @@
 """What a data directory remembers about its place in the cluster from one start to the next (peers.json)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

@@ -1,7 +1,5 @@
 """Counts the elections that a member has seen, for the metrics and for the warning about repeated ones."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

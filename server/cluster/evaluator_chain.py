@@ -6,8 +6,6 @@
 Each one runs a query, or raises NotLeader before any effect. The `Forwarder` then sends it to the leader.
 """
 
-from __future__ import annotations
-
 from rewinddb.consensus.node import Node
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder

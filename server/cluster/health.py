@@ -5,8 +5,6 @@ stepping down and the choice of a successor all follow from its result. It uses 
 members that have them agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal, NamedTuple

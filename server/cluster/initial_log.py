@@ -3,8 +3,6 @@
 Invariant: all founders write identical entries, so these count as committed before any leader is elected.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from rewinddb.consensus.logstore import LogStore

@@ -4,8 +4,6 @@ Insert {"hours", "learner"} to get a join token in the result's `new_val`, or {"
 a server that knows the secret of that key.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from typing import Final, NotRequired, TypedDict
@@ -109,7 +107,7 @@ def _invite(change: RowChange, new: Row) -> InvitationRow:
     hours, learner = new.get("hours", 24), new.get("learner", False)
     try:
         key = bytes.fromhex(new["key"])
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         key = b""
     if unknown or len(key) != KEY_BYTES or learner.__class__ is not bool or change.key.__class__ is not str:
         raise ReqlOpFailedError("An invitation has `id`, `key` (64 hexadecimal digits), `hours` and `learner`.")

@@ -3,8 +3,6 @@
 A directory that has ever stored data is never modified; only an empty server can join.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 import ssl
@@ -150,7 +148,7 @@ def client_tls_context(tls: Tls) -> ssl.SSLContext:
     """Returns the TLS client context for a server that is not yet a member."""
     context = ssl.create_default_context(cafile=tls.ca_file or None)
     context.check_hostname = False  # the token authenticates the peer, and the cluster's CA its certificate
-    # Python 3.13 requires extensions that older certificates lack; the cluster links do not.
+    # By default, Python requires extensions that older certificates lack; the cluster links do not.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_cert_chain(tls.certificate_file, tls.key_file)
     return context

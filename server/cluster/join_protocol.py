@@ -8,8 +8,6 @@ Neither the token's secret nor the cluster's is sent or stored in clear text. Th
 from the token's secret, and sends the cluster's secret encrypted (see `consensus.handshake`).
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from hashlib import sha256

@@ -4,8 +4,6 @@ A sample is how long a query would have waited: for the event loop, and then for
 and applied. It therefore rises when the CPU, the disk or the network is contended.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.consensus.catch_up_limiter import LatencyTotals

@@ -1,7 +1,5 @@
 """Transfers leadership without interrupting the queries that are writing."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A round trip includes the time that both members take to read their sockets, so 
 something about the link.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from typing import Final, NamedTuple

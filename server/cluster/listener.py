@@ -4,8 +4,6 @@ The first four bytes select the protocol. A connection is closed if it does not 
 size limit.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

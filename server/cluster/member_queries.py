@@ -1,7 +1,5 @@
 """Builds the wire-format queries that servers run internally on system tables."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ It serves monitoring, the leader's choice of a successor, and clean stops. Raft'
 report older than STATUS_TTL_S counts as unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

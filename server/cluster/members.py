@@ -10,8 +10,6 @@ This module does no I/O. It uses two collections of the catalog:
     invitations   invitation ID → key derived from its secret, expiry time, the server that used it
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final

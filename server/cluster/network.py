@@ -4,8 +4,6 @@ Every heartbeat, entry and forwarded query passes here. Twisted's transports and
 several times as much as the messages that they carry.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

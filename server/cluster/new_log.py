@@ -4,8 +4,6 @@ The log starts after the copied data, in a later `raft_term`. Its first entry re
 jobs and unfinished restores, so that the two clusters cannot be confused.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Periodic checks that the servers in `cluster.peers` and the members of the cluster are the same."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Iterator

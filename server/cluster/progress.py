@@ -11,8 +11,6 @@ zero, and one whose disk hangs has a growing wait even if it holds a single entr
 The monitor samples once per second, so queries and writes do no work for it.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter, deque
 from collections.abc import Callable

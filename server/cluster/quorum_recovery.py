@@ -4,8 +4,6 @@ A new cluster is founded only if the old one has lost its quorum, and only by th
 DESIGN.md has the rules. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

@@ -4,8 +4,6 @@ Each request is a forwarded query in the read mode "outdated", which a member of
 long as the member keeps reporting its status, so a busy member is not taken for an absent one.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress

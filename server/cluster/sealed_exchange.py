@@ -7,8 +7,6 @@ Only ephemeral public keys are sent in clear text, and an exchange cannot be alt
 `consensus.handshake`, whose AuthenticationFailed the methods here raise.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.consensus.handshake import KEY_BYTES, MAC_BYTES, AuthenticationFailed, KeyExchange, Session, derive_key

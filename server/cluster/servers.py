@@ -3,8 +3,6 @@
 An unreachable server still counts as a replica of all tables until it is removed.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog

@@ -3,8 +3,6 @@
 A member reports only what it knows first-hand. Stale reports are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,11 +1,9 @@
 """The ports that a server listens on before it has a cluster, and the event loop that serves them meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from twisted.internet.defer import Deferred, ensureDeferred, maybeDeferred
 from twisted.internet.protocol import Factory
@@ -16,8 +14,6 @@ from rewinddb.server.cluster.links import cluster_certificate
 from rewinddb.server.host.ports import cannot_listen
 from rewinddb.server.host.start_notice import notify_started
 from rewinddb.server.host.tls import load_certificate
-
-T = TypeVar("T")
 
 
 class StartupInterrupted(Exception):
@@ -36,7 +32,7 @@ class StartupPorts:
         self.say = say
         self.numbers: dict[str, int] = {}  # of the ports that were opened, by section of the settings
 
-    def run(
+    def run[T](
         self,
         work: Coroutine[Deferred[Any], Any, T],
         cluster_factory: Factory | None = None,
@@ -82,11 +78,11 @@ class StartupPorts:
     def sleep(self, seconds: float) -> Deferred[None]:
         return self.deferred(asyncio.sleep(seconds))
 
-    def deferred(self, work: Coroutine[Any, Any, T]) -> Deferred[T]:
+    def deferred[T](self, work: Coroutine[Any, Any, T]) -> Deferred[T]:
         """Runs an asyncio coroutine as a Deferred."""
         return Deferred.fromFuture(self.loop.create_task(work))
 
-    def _until_done(self, work: Coroutine[Deferred[Any], Any, T]) -> T:
+    def _until_done[T](self, work: Coroutine[Deferred[Any], Any, T]) -> T:
         running = ensureDeferred(work)
         future = running.asFuture(self.loop)
         handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}

@@ -14,8 +14,6 @@ Invariant: lifting one restriction never lifts another. If a demoted server's di
 shortage ends, and the fence's refusal remains.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Container, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ Invariant: an attempt leaves no trace outside itself, so it can be discarded and
 is recorded in `reads`.
 """
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

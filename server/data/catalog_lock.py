@@ -4,8 +4,6 @@ A change is computed from the applied catalog, so it may begin only when the pre
 query that made the previous one has ended.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

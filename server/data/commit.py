@@ -18,8 +18,6 @@ The gate therefore remembers only the newest batch, and fiber 1's commit raises 
 Runs on the reactor thread.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Protocol
 

@@ -4,8 +4,6 @@ Writes never let such rows in, but a restored table may hold some that a release
 leader scans each unique index and each table with a schema once, and records those that are clean.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The constraints that a leader enforces, behind one interface for the commit gate, dry runs and atomic queries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Protocol
 

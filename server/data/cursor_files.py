@@ -1,7 +1,5 @@
 """Ends idle cursors whose states keep replaced storage files, when the disk or a purge needs those gone."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ The open segment is copied from its descriptor. The entries of other segments su
 flushes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -6,8 +6,6 @@ write that makes it true, so a later leader has it too. `server/alerts/accidents
 A finding below the thresholds of reports is *quiet*. Nobody is notified, but its history is protected like any other.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass

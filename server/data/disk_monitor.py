@@ -8,8 +8,6 @@ The reserve is for getting out of a shortage. Compactions and index builds leave
 half of it, so that a table can always be dropped (`dropped_space`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress

@@ -6,8 +6,6 @@ scans and unique lookups go to threads. For example, on a slow disk `sessions` b
 without a miss in five seconds, and is cold again with its next miss. On a fast disk, no table is cold.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -139,7 +137,7 @@ class DiskReads:
         try:
             first = partial(with_pause, give_up, self._engine.scan_chunk)
             keys = [prefix + key for low, high in ranges for key in first(low, high, 1)[1]]
-        except (Corrupt, LongScan):
+        except Corrupt, LongScan:
             return None  # the check reports the error, or reads the rows itself
         return self._plan_keys(keys)
 

@@ -13,8 +13,6 @@ Scratch files count as free space for the first three levels, since a job must n
 `disk_monitor` acts on the last one.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -1,7 +1,5 @@
 """What takes the space on a server's disk, for its decisions, its warnings and `rethinkdb.members`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

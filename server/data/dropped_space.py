@@ -7,8 +7,6 @@ for that, the engine is reopened without the files that hold only dropped data, 
 the error of a compaction that has met a full disk, after which RocksDB cancels others without reporting it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial

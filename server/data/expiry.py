@@ -4,8 +4,6 @@ Invariant: a row is deleted only if its newest version in the log is due, and no
 proposal. The index only names candidates. Nothing is remembered, so a new leader simply continues.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Drives secondary index builds, one time slice per reactor iteration, until all are complete."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

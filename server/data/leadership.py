@@ -4,8 +4,6 @@ Its successor may discard these entries and reuse their log indexes, so none of 
 `Replica` then replaces the whole object. State that refers to an unapplied entry belongs here, and needs no reset.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

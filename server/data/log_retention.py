@@ -1,7 +1,5 @@
 """Decides how much already applied WAL to retain, for time-travel queries, log archiving and lagging members."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Mapping
 from math import inf

@@ -4,8 +4,6 @@ Most atomic queries read a few keys and end before anything else is written, so 
 about to change, or for a scan or count. Any read of the store may yield to other fibers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

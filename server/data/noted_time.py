@@ -5,8 +5,6 @@ time is the next millisecond, and the client learns it once that has ended. Adva
 it run ahead under frequent calls.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

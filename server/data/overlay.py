@@ -4,8 +4,6 @@ Invariant: a row of a layer hides the row with the same key below it, including 
 store has applied it meanwhile.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, insort
 from collections.abc import Callable
 from typing import Final, NamedTuple

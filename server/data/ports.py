@@ -1,7 +1,5 @@
 """The interfaces that the data access layer depends on: the log, the applied state and fibers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

@@ -10,8 +10,6 @@ protection is therefore unbroken from its first megabyte on:
 All three are in the log, so they survive a restart and a change of leader. `backup/service/checkpoints` obeys them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 

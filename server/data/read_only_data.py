@@ -1,7 +1,5 @@
 """The base class for the implementations of the evaluator's `Data` interface that cannot write."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn

@@ -4,8 +4,6 @@ Memory is bounded: beyond MAX_TRACKED_BYTES, reads and foreign writes are tracke
 report a conflict where there is none, but never misses one.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Iterable
 from math import inf

@@ -7,14 +7,12 @@ commit gate (`commit`), and all writes pass `admission`.
 Runs on the reactor thread, inside fibers.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import count
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.consensus.raftlog import Unreadable
 from rewinddb.model.catalog import Catalog
@@ -49,7 +47,6 @@ from rewinddb.storage.pending_writes import PendingWrites
 
 log = logging.getLogger("rewinddb.server")
 
-T = TypeVar("T")
 
 MAX_SOFT_UNAPPLIED_BYTES: Final = 32 << 20  # with more unapplied bytes, a soft write waits like a hard one
 
@@ -259,7 +256,7 @@ class Replica:
         self.admission.check_read_only([(PUT_ROW, table_id)])
         return self._gate.previewing(table_id)
 
-    def run_atomically(self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically[T](self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """See `Data.run_atomically`."""
         return self.transactions.run(execute, may_write, self._gate.commit_attempt)
 
@@ -530,7 +527,7 @@ class Replica:
 
         self._under_catalog_lock(propose)
 
-    def _under_catalog_lock(self, propose: Callable[[], tuple[tuple[int, int] | None, T]]) -> T:
+    def _under_catalog_lock[T](self, propose: Callable[[], tuple[tuple[int, int] | None, T]]) -> T:
         self.catalog_lock.acquire()
         try:
             position, result = propose()

@@ -4,8 +4,6 @@ Invariant: a schema is proposed only if all rows at the end of the log match it,
 against it. Until then it is a candidate, which refuses nothing, but notes the writes that do not match.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial

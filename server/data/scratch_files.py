@@ -1,7 +1,5 @@
 """Measures scratch files, including those that have no name."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import secrets

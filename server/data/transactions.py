@@ -9,13 +9,11 @@ reserves the tables that it has read, and writes to them wait. Only one query ho
 no deadlock. Reservations serve progress only: safety never depends on them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
@@ -44,7 +42,6 @@ FREE_ATTEMPTS: Final = 2  # before a query reserves its tables
 MAX_ATTEMPTS: Final = 10
 IDLE_WEIGHT: Final = 1 / 3  # see `attempt_seconds`
 
-T = TypeVar("T")
 
 Propose = Callable[[list[Effect], str, WritingQuery, int, JobEffects | None], Subscribe | None]
 """See `CommitGate.commit_attempt`."""
@@ -121,7 +118,7 @@ class Transactions:
         self._holder: _Run | None = None
         self._blocked: list[DoneCallback] = []  # writers that wait for the reservation to end
 
-    def run(self, execute: Callable[[Data], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
+    def run[T](self, execute: Callable[[Data], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)` until its writes can be proposed as one entry. See `Data.run_atomically`."""
         run = _Run(self._fibers.current)
         tables: set[int] = set()
@@ -165,7 +162,7 @@ class Transactions:
         self.counters.attempts += 1
         return attempt
 
-    def _attempt(
+    def _attempt[T](
         self, run: _Run, attempt: Attempt, execute: Callable[[Data], T], propose: Propose
     ) -> tuple[T, Subscribe | None]:
         try:

@@ -7,8 +7,6 @@ The applied index lacks the pending writes. It and `_PendingKeys` therefore only
 newest version decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final

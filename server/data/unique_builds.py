@@ -8,8 +8,6 @@ has every duplicate that can ever exist. The requesting query takes the steps. I
 leader takes the rest.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import Counter
 from collections.abc import Callable

@@ -4,10 +4,8 @@ Inserting a row into the `views` system table creates one, the run option `view`
 deleting the row releases it. A view pins memory and files, so their number is limited and idle ones are released.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, WallClock
@@ -23,9 +21,6 @@ VIEWS: Final = "views"
 MAX_VIEWS: Final = 22  # at most 16 per user
 RESERVED_FOR_ADMIN: Final = 2
 VIEW_IDLE_TIMEOUT_S: Final = 600.0
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 
 
 class ViewData(ReadOnlyData):
@@ -82,8 +77,8 @@ class ViewData(ReadOnlyData):
         )
 
 
-def _calling(used: Callable[[], None], read: Callable[_P, _T]) -> Callable[_P, _T]:
-    def notify_and_read(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+def _calling[**P, T](used: Callable[[], None], read: Callable[P, T]) -> Callable[P, T]:
+    def notify_and_read(*args: P.args, **kwargs: P.kwargs) -> T:
         used()
         return read(*args, **kwargs)
 

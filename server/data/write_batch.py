@@ -1,7 +1,5 @@
 """Lets concurrent single-row writes share a log entry."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from rewinddb.model.effect import Effect

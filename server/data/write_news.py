@@ -3,11 +3,9 @@
 It only saves work: the log decides what is listed. Only the leader keeps this state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from rewinddb.server.data.write_runs import MAX_PAUSE_MS
 
@@ -18,8 +16,6 @@ COMMIT_MS: Final = 500  # a write is counted before the log has it
 MAX_STATEMENTS: Final = 10_000
 DAY_MS: Final = 86_400_000
 
-StatementT = TypeVar("StatementT", bound=Hashable)
-
 
 @dataclass(slots=True)
 class _Occasions:
@@ -28,7 +24,7 @@ class _Occasions:
     count: int = 0
 
 
-class WriteNews(Generic[StatementT]):
+class WriteNews[StatementT: Hashable]:
     """`written_ms` returns the time of a statement's latest write, however small."""
 
     def __init__(self, written_ms: Callable[[StatementT], int]) -> None:

@@ -4,8 +4,6 @@ Invariant: a query that reaches a row after a waiting query that holds it resume
 of two `noreply` updates could run first, or a get could return a write that was sent after it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -16,8 +16,6 @@ Invariant: a run counts the queries that its IDs select, whoever sent them. A ra
 Only the leader keeps runs.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final
 

@@ -4,8 +4,6 @@ Invariant: the address of every connection is checked when its socket is created
 each redirect. Neither DNS rebinding nor a redirect can therefore reach a forbidden address.
 """
 
-from __future__ import annotations
-
 import io
 import ipaddress
 import logging
@@ -92,7 +90,7 @@ class HttpClient:
             response: HttpResponse = env.fibers.wait(running, request.timeout_ms / 1000)
         except WaitTimeout:
             raise _timed_out(request) from None
-        except (HttpFailure, ReqlError):
+        except HttpFailure, ReqlError:
             raise
         except Exception:
             log.exception("r.http failed unexpectedly")

@@ -4,8 +4,6 @@ The reactor only waits for a Deferred. One thread per busy worker communicates w
 not stop soon after its timeout or if its query is cancelled.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -74,7 +72,7 @@ class JavascriptWorker:
         except TimeoutError:
             self.kill()
             out.append(TIMED_OUT)
-        except (WorkerExited, OSError):
+        except WorkerExited, OSError:
             self.kill()
             out.append(CRASHED)
         return out

@@ -12,8 +12,6 @@ failure:
 ["value", JSON text] | ["function"] | ["array"] (too long) | ["timeout"] | ["error", message].
 """
 
-from __future__ import annotations
-
 import json
 import re
 import resource

@@ -11,22 +11,18 @@ A task has no timer, so an idle one costs nothing, and a failed run is repeated 
 Work that must survive a restart belongs in a job queue (`server.jobs.queue`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from time import monotonic
-from typing import Any, Final, ParamSpec
+from typing import Any, Final
 
 from twisted.internet.defer import CancelledError, Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.reql.context.responses import Interrupted
-
-P = ParamSpec("P")
 
 EXPECTED_ERRORS: Final = (RewindError, ReqlError, OSError, Interrupted)
 SERVER_LOG: Final = logging.getLogger("rewinddb.server")
@@ -79,7 +75,7 @@ class BackgroundTask:
         """Ends a postponement."""
         self._due_s = None
 
-    def start(self, work: Callable[P, Awaitable[object]], *args: P.args, **kwargs: P.kwargs) -> None:
+    def start[**P](self, work: Callable[P, Awaitable[object]], *args: P.args, **kwargs: P.kwargs) -> None:
         """Calls `work`, which returns a coroutine or a Deferred. Does nothing while a run is in progress."""
         if self.is_running:
             return

@@ -5,8 +5,6 @@ equal slices it may wait for one scheduler tick, 4 ms. Slices affect latency onl
 neither slices nor wait times.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import os
@@ -45,7 +43,7 @@ def cpu_wait_s(schedstat: Path = SCHEDSTAT) -> float:
     """The seconds that a thread, by default the calling one, has waited for a CPU while runnable. 0 if unknown."""
     try:
         _, waited_ns, _ = schedstat.read_bytes().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0.0
     return int(waited_ns) / 1e9
 

@@ -18,8 +18,6 @@ here belongs to the directory's owner once the directory is closed.
     incoming/, outgoing/   exist only while the contents are exchanged; the next start completes the exchange
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os
@@ -437,7 +435,7 @@ def _has_exited(process: str) -> bool:
         os.kill(int(process), 0)
     except ProcessLookupError:
         return True
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return False
     return False
 

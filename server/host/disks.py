@@ -1,7 +1,5 @@
 """Finds the storage that holds a path, to detect a vault that would be lost with the data or does not last at all."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from enum import StrEnum
 from pathlib import Path

@@ -7,16 +7,13 @@ notice. If unread data precede the reset, that one read succeeds. The owner then
 Invariant: as in asyncio, a callback runs until it is removed, so it sees the error on a later read or write.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from functools import partial
-from typing import Any, TypeVarTuple
+from typing import Any
 
 import uvloop
 
-Args = TypeVarTuple("Args")
 _Watch = tuple[Callable[[], Any], weakref.ref[Any]]
 """A callback, and a weak reference to the copy of it that only uvloop holds."""
 
@@ -30,10 +27,10 @@ class ErrorReportingLoop(uvloop.Loop):
         self._write_watches: dict[int, _Watch] = {}
         self._discarded: set[int] = set()
 
-    def add_reader(self, fd: Any, callback: Callable[[*Args], Any], *args: *Args) -> None:
+    def add_reader[*Args](self, fd: Any, callback: Callable[[*Args], Any], *args: *Args) -> None:
         self._add(super().add_reader, self._read_watches, _number_of(fd), callback, args)
 
-    def add_writer(self, fd: Any, callback: Callable[[*Args], Any], *args: *Args) -> None:
+    def add_writer[*Args](self, fd: Any, callback: Callable[[*Args], Any], *args: *Args) -> None:
         self._add(super().add_writer, self._write_watches, _number_of(fd), callback, args)
 
     def remove_reader(self, fd: Any) -> Any:

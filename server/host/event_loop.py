@@ -3,8 +3,6 @@
 The reactor must be installed here before anything imports it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import cache
 from typing import Any, Final

@@ -3,8 +3,6 @@
 The settings apply to the whole process and must be made before it starts threads.
 """
 
-from __future__ import annotations
-
 import ctypes
 import threading
 import time

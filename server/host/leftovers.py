@@ -1,7 +1,5 @@
 """Finds the files of a data directory that are deleted first when its disk runs short, and measures what they take."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import Counter

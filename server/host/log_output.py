@@ -3,8 +3,6 @@
 Fields logged with `extra={...}` remain separate fields in both formats.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import logging

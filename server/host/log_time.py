@@ -3,8 +3,6 @@
 Any timestamp that users may give as a recovery target must come from here, not from the system clock.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -289,5 +287,5 @@ class LogTime:
 def _read(file: Path) -> _PersistedClock | None:
     try:
         return msgspec.json.decode(file.read_bytes(), type=_PersistedClock)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None  # missing, or truncated by a crash: fall back to the log and the system clock

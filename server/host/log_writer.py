@@ -4,8 +4,6 @@ Each destination has one thread and a bounded queue. Records that do not fit are
 their place. Standard output and standard error share a queue if they lead to the same file, to keep their order.
 """
 
-from __future__ import annotations
-
 import copy
 import logging
 import os

@@ -7,8 +7,6 @@ On a mostly idle thread the timer fires less often, since each wake-up costs 0.1
 is then estimated from the thread's CPU time since the timer last fired.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A subset of Twisted's IReactorTime directly on the asyncio loop: 4 µs per timer instead of the reactor's 50."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -8,8 +8,6 @@ of its processes, so the limit of each one also falls when the others grow. It i
 `memory.high`, above which the kernel throttles them, and may change while the server runs.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import re

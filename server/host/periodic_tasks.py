@@ -3,8 +3,6 @@
 A task that raises is logged and retried on the next run, and does not affect the others.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

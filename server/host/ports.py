@@ -1,7 +1,5 @@
 """The server's listening ports: checks that they are free, and lists the addresses at which they are reachable."""
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Final

@@ -3,8 +3,6 @@
 It has the file `metadata` and one file per table, named by the table's UUID. Any of them may be missing or damaged.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

@@ -4,8 +4,6 @@ A server has started when it is ready, or when its ports are open and it waits f
 the other servers of a new cluster, or the promotion of a standby.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

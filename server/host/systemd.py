@@ -3,8 +3,6 @@
 Without `NOTIFY_SOCKET`, as under a unit of another type, nothing is sent.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import socket

@@ -1,7 +1,5 @@
 """Loads and reloads the TLS certificates of listening ports from PEM files, and reports their issues."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time
@@ -153,7 +151,7 @@ def _issuer_expiry_s(chain: list[Any], authorities: list[Any]) -> float:
 def _has_issued(authority: Any, certificate: Any) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+    except ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm:
         return False
     return True
 

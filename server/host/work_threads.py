@@ -3,13 +3,11 @@
 Short work that needs no pool of its own uses Twisted's `deferToThread` instead.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 
@@ -18,15 +16,15 @@ from rewinddb.proxy.session import SHUTTING_DOWN
 from rewinddb.proxy.user_slots import SlotQueue, UserSlots
 from rewinddb.reql.context.env import Env
 
-T = TypeVar("T")
-
 WORK_THREADS: Final = 2  # few, so that the reactor always gets a CPU
 
 CallFromThread = Callable[..., object]
 """Schedules a function and its arguments on the reactor thread, like `reactor.callFromThread`."""
 
 
-def _to_deferred(future: Future[T], soon: CallFromThread, on_cancel: Callable[[], object] | None = None) -> Deferred[T]:
+def _to_deferred[T](
+    future: Future[T], soon: CallFromThread, on_cancel: Callable[[], object] | None = None
+) -> Deferred[T]:
     """Returns a Deferred that fires on the reactor thread with the future's outcome.
 
     Cancelling the Deferred discards work that has not started, and calls `on_cancel` to stop work that has. If a
@@ -52,7 +50,7 @@ def _to_deferred(future: Future[T], soon: CallFromThread, on_cancel: Callable[[]
     return deferred
 
 
-def _complete(future: Future[T], work: Callable[[], T]) -> None:
+def _complete[T](future: Future[T], work: Callable[[], T]) -> None:
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(work())
@@ -60,7 +58,7 @@ def _complete(future: Future[T], work: Callable[[], T]) -> None:
             future.set_exception(error)
 
 
-def in_daemon_thread(soon: CallFromThread, name: str, work: Callable[[], T]) -> Deferred[T]:
+def in_daemon_thread[T](soon: CallFromThread, name: str, work: Callable[[], T]) -> Deferred[T]:
     """Runs `work` in a new thread that does not delay the exit of the process."""
     future: Future[T] = Future()
     deferred = _to_deferred(future, soon)
@@ -92,7 +90,7 @@ class UserThreads:
         self._soon = soon
         self._threads = ThreadPoolExecutor(slots.count, thread_name_prefix=name)
 
-    def submit(self, user: str, work: Callable[[], T], on_cancel: Callable[[], object]) -> Deferred[T]:
+    def submit[T](self, user: str, work: Callable[[], T], on_cancel: Callable[[], object]) -> Deferred[T]:
         """Runs `work` in a thread once `user` has a free slot. Cancelling the Deferred then calls `on_cancel`."""
 
         def start(_: None) -> Deferred[T]:

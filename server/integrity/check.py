@@ -6,8 +6,6 @@ Rows that are in use are read through a frozen copy. Damage is reported only if 
 on the same file again.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import os

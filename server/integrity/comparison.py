@@ -6,8 +6,6 @@ Invariant: a member is declared damaged only if it differs twice in a row from a
 run one version. Any other lasting difference is only reported.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Collection, Iterator, Mapping

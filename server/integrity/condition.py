@@ -4,8 +4,6 @@ It depends on neither the Raft node nor the links, so it is built before them. `
 respond to damage, is built on top of it.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable

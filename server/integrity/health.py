@@ -4,8 +4,6 @@ Invariant: an error is only a suspicion. The rows count as damaged once a check 
 comparisons have found them in a minority. They stay so until they are replaced, or a whole check passes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ To set a file aside, or retire it, is to move it to `damaged/`. That loses only 
 need a checkpoint, and need the log only until they are flushed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection
 from itertools import zip_longest

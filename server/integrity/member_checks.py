@@ -4,8 +4,6 @@ The leader repeats its request, and each member answers with its progress, so an
 up once the requests stop.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path

@@ -3,13 +3,11 @@
 A wrong checksum is evidence. An I/O error also occurs while a network volume reconnects, so it has to last.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import RewindError, StorageDamaged
@@ -20,8 +18,6 @@ log = logging.getLogger("rewinddb.storage")
 
 LASTING_S: Final = 60.0
 RETRY_S: Final = 1.0
-
-T = TypeVar("T")
 
 
 class Unconfirmed(RewindError):
@@ -56,7 +52,7 @@ class ReadErrors:
         return recent
 
 
-def read_until_confirmed(read: Callable[[], T]) -> T:
+def read_until_confirmed[T](read: Callable[[], T]) -> T:
     """Repeats a read that raises StorageDamaged: once, or after an I/O error until that has lasted. Blocks."""
     try:
         return read()

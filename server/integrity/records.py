@@ -5,14 +5,12 @@ scrub.json     the position of the scrub, and the end of its last complete pass
 damaged/       the latest generation of replaced `rows`, `checkpoints` and `log`, until a purge or a lack of space
 """
 
-from __future__ import annotations
-
 import logging
 import shlex
 import shutil
 from contextlib import suppress
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -30,8 +28,6 @@ log = logging.getLogger("rewinddb.storage")
 DAMAGE_FILE: Final = "damage.json"
 SCRUB_FILE: Final = "scrub.json"
 PLACEHOLDER_DIR: Final = "placeholder"  # empty storage, on which a member with unreadable rows runs until its refill
-
-T = TypeVar("T")
 
 
 class _Stored(msgspec.Struct, frozen=True, kw_only=True):
@@ -152,7 +148,7 @@ class ScrubRecord(msgspec.Struct, kw_only=True):
             log.info("could not save the position of the scrub: %s", error)
 
 
-def _read(path: Path, kind: type[T]) -> T:
+def _read[T](path: Path, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(path.read_bytes(), type=kind)
     except FileNotFoundError:

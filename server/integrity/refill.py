@@ -5,8 +5,6 @@ snapshot travels like any other, and `Node` swaps the rows. Without a sound memb
 copy, nothing is replaced and the member keeps applying.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from contextlib import suppress

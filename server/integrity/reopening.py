@@ -4,8 +4,6 @@ RocksDB refuses all writes after a compaction or a flush has met a read error. T
 the flushed state and replays the log. The old engine serves reads meanwhile, so the new one works on hard links.
 """
 
-from __future__ import annotations
-
 import logging
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Checks a server's files for damage: in a worker process, or on the event loop if starting one would cost more."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from contextlib import closing, suppress

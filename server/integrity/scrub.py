@@ -3,8 +3,6 @@
 It runs at a limited rate: soon after each start, and then daily.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 from typing import Final

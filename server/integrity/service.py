@@ -1,7 +1,5 @@
 """Makes a server check its storage for damage, record what it finds, and repair it."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

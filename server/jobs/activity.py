@@ -4,8 +4,6 @@ Such a step grows with the data, so the server must not take its silence for a h
 retries a request reads and writes next to nothing.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable
@@ -47,6 +45,6 @@ def report_activity_regularly(send: Callable[[object], None]) -> None:
 
     try:
         activity = Activity(send, moved_bytes)
-    except (AttributeError, OSError, psutil.Error):
+    except AttributeError, OSError, psutil.Error:
         return
     threading.Thread(target=run, name="activity", daemon=True).start()

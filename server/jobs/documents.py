@@ -4,8 +4,6 @@ A document is replaced as a whole, and a proposal is applied some time after it 
 version must be computed while holding the catalog lock: in `SystemDocuments.change`, or in a write to a system table.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping
 from itertools import count
@@ -15,16 +13,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.documents import (
-    Collection,
-    Document,
-    DocumentT,
-    Number,
-    Row,
-    delete_effect,
-    put_effect,
-    to_datum,
-)
+from rewinddb.model.documents import Collection, Document, Number, Row, delete_effect, put_effect, to_datum
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import RewindError
 from rewinddb.model.pseudo_time import make_time
@@ -109,10 +98,10 @@ class SystemDocuments:
         self.queues = QueueRegistry()
         self.job_waiters: set[object] = set()  # the fibers of the queries that wait for a job
 
-    def get(self, collection: Collection[DocumentT], key: str) -> DocumentT | None:
+    def get[DocumentT: Document](self, collection: Collection[DocumentT], key: str) -> DocumentT | None:
         return collection.get(self.catalog(), key)
 
-    def all(self, collection: Collection[DocumentT]) -> Mapping[str, DocumentT]:
+    def all[DocumentT: Document](self, collection: Collection[DocumentT]) -> Mapping[str, DocumentT]:
         return collection.all(self.catalog())
 
     def change(self, make_effects: Callable[[Catalog], Iterable[Effect]]) -> Deferred[None]:
@@ -134,7 +123,7 @@ class SystemDocuments:
 
         return self._lock.run(propose).addErrback(log_failure)
 
-    def update(
+    def update[DocumentT: Document](
         self, collection: Collection[DocumentT], key: str, modify: Callable[[DocumentT], DocumentT]
     ) -> Deferred[None]:
         """`change` for one document. Writes nothing if it has been deleted or `modify` returns it unchanged."""

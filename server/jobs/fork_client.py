@@ -1,7 +1,5 @@
 """The client of the fork server, which starts child processes. `server/jobs/fork_server` describes the protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

@@ -13,8 +13,6 @@ Only the fork server signals and reaps its children, so a signal cannot reach a 
 starts a thread or runs a job itself, so every child starts from the same clean state.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import selectors

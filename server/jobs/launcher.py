@@ -3,8 +3,6 @@
 No worker outlives the server: it exits when its standard input closes, and is killed at shutdown.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging
@@ -12,7 +10,7 @@ import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final, Generic, Never
+from typing import Any, Final, Never
 
 import msgspec
 from twisted.internet.defer import Deferred
@@ -23,17 +21,7 @@ from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.server.host.heap import MALLOC_ENVIRONMENT
 from rewinddb.server.jobs.activity import BUSY
 from rewinddb.server.jobs.fork_client import ForkClient
-from rewinddb.server.jobs.messages import (
-    AnyRequest,
-    CommandT,
-    EventT,
-    Progress,
-    ResultT,
-    WorkerRequest,
-    encode_line,
-    from_wire,
-    message_types,
-)
+from rewinddb.server.jobs.messages import AnyRequest, Progress, WorkerRequest, encode_line, from_wire, message_types
 from rewinddb.server.jobs.subprocesses import attach, spawn
 from rewinddb.storage.damage import SUSPICIONS
 
@@ -71,10 +59,10 @@ class WorkerFailed(RewindError):
         self.earliest_ms = earliest_ms
 
 
-class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
+class Worker[ResultT, CommandT](asyncio.SubprocessProtocol):
     """One worker process. `done` fires with its result or with WorkerFailed. Cancelling `done` kills the process."""
 
-    def __init__(
+    def __init__[EventT](
         self,
         launcher: WorkerLauncher,
         request: WorkerRequest[ResultT, EventT, CommandT],
@@ -157,7 +145,7 @@ class Worker(asyncio.SubprocessProtocol, Generic[ResultT, CommandT]):
         try:
             message = COLLECTOR.decode_acyclic(json.loads, line)
             kind = message["event"]
-        except (ValueError, KeyError, TypeError):  # printed by a library
+        except ValueError, KeyError, TypeError:  # printed by a library
             log.warning("ignoring unexpected output of a worker process: %r", line[:200])
             return
         if kind == BUSY:
@@ -217,7 +205,7 @@ class WorkerLauncher:
         self._starting: set[asyncio.Task[None]] = set()
         self._is_stopped = False
 
-    def start(
+    def start[ResultT, EventT, CommandT](
         self,
         request: WorkerRequest[ResultT, EventT, CommandT],
         on_event: Callable[[EventT], object] = _ignore,
@@ -276,7 +264,9 @@ def _describe_exit(code: int | None) -> str:
     return f"The worker process ended with exit code {code} and no result."
 
 
-async def wait_unless_stalled(launcher: WorkerLauncher, worker: Worker[ResultT, Never], stall_s: float) -> ResultT:
+async def wait_unless_stalled[ResultT](
+    launcher: WorkerLauncher, worker: Worker[ResultT, Never], stall_s: float
+) -> ResultT:
     """Waits for a worker's result, killing the worker if it stalls."""
 
     def watch() -> None:

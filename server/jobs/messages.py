@@ -7,18 +7,12 @@ The request is sent on standard input, never as an argument, because command lin
 version and no message is stored, so these formats may change freely.
 """
 
-from __future__ import annotations
-
 import json
 from functools import cache
 from pathlib import Path, PurePath
-from typing import Any, ClassVar, Generic, NamedTuple, Never, TypeVar, get_args, get_origin
+from typing import Any, ClassVar, NamedTuple, Never, get_args, get_origin
 
 import msgspec
-
-ResultT = TypeVar("ResultT")
-EventT = TypeVar("EventT")
-CommandT = TypeVar("CommandT")
 
 
 class Event(msgspec.Struct, tag_field="event", frozen=True):
@@ -29,7 +23,7 @@ class Command(msgspec.Struct, tag_field="command", frozen=True):
     """Base class of the messages that the server sends to a running worker."""
 
 
-class WorkerRequest(msgspec.Struct, Generic[ResultT, EventT, CommandT], tag_field="job", frozen=True, kw_only=True):
+class WorkerRequest[ResultT, EventT, CommandT](msgspec.Struct, tag_field="job", frozen=True, kw_only=True):
     """Base class of the requests that start a worker. The tag selects the handler in `app/worker.py`.
 
     The type arguments are the worker's result, the union of its events and the union of its commands.
@@ -51,7 +45,7 @@ class WorkerRequest(msgspec.Struct, Generic[ResultT, EventT, CommandT], tag_fiel
 AnyRequest = WorkerRequest[Any, Any, Any]
 
 
-class SimpleRequest(WorkerRequest[ResultT, Never, Never], frozen=True, kw_only=True):
+class SimpleRequest[ResultT](WorkerRequest[ResultT, Never, Never], frozen=True, kw_only=True):
     """A request whose worker only reports progress and returns a result."""
 
 

@@ -1,11 +1,9 @@
 """A worker's end of its connection to the server. `messages` describes the protocol."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any, Final, Generic, Never, TypeVar, get_type_hints
+from typing import Any, Final, Never, get_type_hints
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.operating_system.os_calls import monotonic_seconds
@@ -14,11 +12,8 @@ from rewinddb.server.jobs.messages import AnyRequest, Progress, from_wire, messa
 PROGRESS_INTERVAL_S: Final = 0.25
 CHECK_INTERVAL_S: Final = 0.02
 
-EventT = TypeVar("EventT", contravariant=True)
-CommandT = TypeVar("CommandT", covariant=True)
 
-
-class WorkerPipe(Generic[EventT, CommandT]):
+class WorkerPipe[EventT, CommandT]:
     """Sends a worker's events and receives its commands.
 
     Args:

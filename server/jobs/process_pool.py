@@ -4,8 +4,6 @@ Processes are spawned, since a fork would lack RocksDB's threads. They receive t
 command lines are public and vault keys are secret. They exit when their parent does.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import threading
@@ -15,11 +13,9 @@ from concurrent.futures.process import BrokenProcessPool
 from contextlib import contextmanager
 from multiprocessing import active_children, get_context, parent_process, resource_tracker
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 from rewinddb.model.errors import RewindError
-
-T = TypeVar("T")
 
 
 class ProcessPool:
@@ -32,7 +28,7 @@ class ProcessPool:
         self._work = work
         self._executor = ProcessPoolExecutor(count, get_context("spawn"), _initialize, (initializer, arguments))
 
-    def submit(self, function: Callable[..., T], *arguments: Any) -> Future[T]:
+    def submit[T](self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         with _sigint_blocked():  # a submission may start a process
             return self._executor.submit(function, *arguments)
 

@@ -8,12 +8,10 @@ including a server crash, fails it with a reason. After a leader change, schedul
 jobs continue. A job whose effect is outside the log is first compared with that effect (`recover`).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from copy import copy
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 from uuid import uuid4
 
 from msgspec import UNSET, UnsetType
@@ -118,10 +116,6 @@ class RepairJob(JobDocument, frozen=True, kw_only=True):
         return replace(super().without_progress(), incomplete=UNSET)
 
 
-T = TypeVar("T")
-JobT = TypeVar("JobT", bound=JobDocument)
-
-
 def job_collections(catalog: Catalog) -> list[str]:
     """Returns the collections that hold jobs, also of kinds that only another version knows."""
     return [name for name, rows in catalog.system.items() if rows and all(map(is_job, rows.values()))]
@@ -143,7 +137,7 @@ class JobDeleted(RewindError):
     """A job's row was deleted before it finished."""
 
 
-class Job(Generic[JobT]):
+class Job[JobT: JobDocument]:
     """A running job.
 
     Attributes:
@@ -195,7 +189,7 @@ class Job(Generic[JobT]):
         if self.cancellation is not None:
             raise copy(self.cancellation)
 
-    async def wait_for(self, work: Deferred[T] | Coroutine[Any, Any, T], *, keeps_running: bool = False) -> T:
+    async def wait_for[T](self, work: Deferred[T] | Coroutine[Any, Any, T], *, keeps_running: bool = False) -> T:
         """Returns the result of `work`. Raises RewindError as soon as the job is cancelled.
 
         That cancels the work too, unless it `keeps_running`, as any work must that writes to the log.
@@ -252,10 +246,10 @@ class Job(Generic[JobT]):
             raise copy(self.cancellation) or Interrupted(INTERRUPTED)
 
 
-Work = Callable[[Job[JobT]], Coroutine[Any, Any, JobT]]
+type Work[JobT: JobDocument] = Callable[[Job[JobT]], Coroutine[Any, Any, JobT]]
 
 
-class JobQueue(Generic[JobT]):
+class JobQueue[JobT: JobDocument]:
     """The queue of one job table. It registers itself in `documents.queues`, which drives it.
 
     Args:

@@ -1,7 +1,5 @@
 """The job queues of a server. A queue adds itself, so that the assembly need not know the kinds of jobs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -7,8 +7,6 @@ A job that knows its size calls `require_room` first. One that writes its own fi
 leave their files to the storage engine, and `ScratchGuard` checks them whenever the worker reports progress.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

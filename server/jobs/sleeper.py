@@ -1,7 +1,5 @@
 """An awaitable sleep for polling loops."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from rewinddb.server.host.loop_timers import LoopTimers

@@ -7,8 +7,6 @@ Sockets are used because uvloop closes a pipe twice, by descriptor and then as a
 may have reused the descriptor, for example for the WAL, which would then be closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import subprocess

@@ -1,16 +1,14 @@
 """Supervises a long-running worker: tracks its last failure and delays restarts with exponential backoff."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Any, Generic
+from typing import Any
 
 from rewinddb.model.backoff import Backoff
 from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
-from rewinddb.server.jobs.messages import CommandT, EventT, WorkerRequest
+from rewinddb.server.jobs.messages import WorkerRequest
 
 
-class Supervisor(Generic[EventT, CommandT]):
+class Supervisor[EventT, CommandT]:
     """Runs at most one worker at a time. Its owner calls `start` periodically if `is_due`.
 
     Any exit of the worker counts as a failure. Events from a worker that was stopped or replaced are dropped.

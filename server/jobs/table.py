@@ -3,19 +3,17 @@
 `changes()` reports progress. An insert with `wait: true` returns when the job has finished, and fails if the job did.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rewinddb.model.documents import Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.features import NEW_FEATURES
-from rewinddb.server.jobs.queue import FAILED, JobDeleted, JobQueue, JobT
+from rewinddb.server.jobs.queue import FAILED, JobDeleted, JobDocument, JobQueue
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.table import ListRows
 
 
-def job_table(
+def job_table[JobT: JobDocument](
     queue: JobQueue[JobT],
     make: Callable[[RowChange], tuple[JobT, bool]],
     *,

@@ -3,11 +3,9 @@
 Jobs, such as restores, do not wait here. Each kind has a `JobQueue`, which runs one at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar
+from typing import Final
 
 from twisted.internet.defer import Deferred
 
@@ -19,8 +17,6 @@ WORKERS_FOR_ADMIN: Final = 1
 MAX_REQUESTS: Final = 10_100  # running or waiting; at most 8,000 of one user
 REQUESTS_FOR_ADMIN: Final = 100
 
-T = TypeVar("T")
-
 
 class WorkerQueue:
     """The queue of one server."""
@@ -29,7 +25,7 @@ class WorkerQueue:
         self._workers = SlotQueue(UserSlots(MAX_WORKERS, WORKERS_FOR_ADMIN))
         self._requests = UserSlots(MAX_REQUESTS, REQUESTS_FOR_ADMIN)
 
-    def run(self, user: str, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
+    def run[T](self, user: str, work: Callable[[], Awaitable[T]]) -> Deferred[T]:
         """Calls `work`, which may run one worker at a time, once the user has a slot. Cancelling ends either step."""
 
         async def run() -> T:

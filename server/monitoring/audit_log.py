@@ -4,8 +4,6 @@ Each server writes what it applies, whichever server received the query. Every m
 and it contains only committed changes.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os
@@ -124,6 +122,6 @@ def last_audited_index(path: Path, cluster_id: str) -> int:
         try:
             record = json.loads(line)
             return int(record["log_index"]) if record["cluster"] == cluster_id else 0
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             continue  # truncated, or not an audit record
     return 0

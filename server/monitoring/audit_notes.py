@@ -4,8 +4,6 @@ Only the leader can append a note, so a follower sends it there. The change is d
 leader. A note that none accepts is therefore written to the server log, and sent again while this process runs.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Identifies the running query, so that `jobs` and `connections` can recognize its own rows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

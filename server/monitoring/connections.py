@@ -3,8 +3,6 @@
 It is a RewindDB extension, so `table_list` omits it. As in `jobs`, `admin` sees all rows and other users their own.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import Final, Protocol
 

@@ -1,7 +1,5 @@
 """The issues about members that hold up the cluster, and about its elections."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -3,8 +3,6 @@
 An issue is listed, with a stable ID, for as long as its cause persists.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Final, TypedDict
 

@@ -4,8 +4,6 @@ A row's ID is [type, UUID]; deleting a row of type "query" kills the query. Only
 monitors fail on unknown ones. Backup jobs have their own tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from typing import Final, NotRequired, Protocol, TypedDict
 from uuid import UUID, uuid5
@@ -214,5 +212,5 @@ def query_text(body: bytes) -> str:
         return f"(a query of {len(body)} bytes)"
     try:
         return term_text(parse_query(body)[1], TERM_NAME, QUERY_TEXT_WIDTH)
-    except (ReqlError, LookupError, TypeError, RecursionError):
+    except ReqlError, LookupError, TypeError, RecursionError:
         return body.decode("utf-8", "replace")  # not a valid query; it is about to fail

@@ -3,8 +3,6 @@
 The leader sends them to all members every second, so their number must stay small.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import astuple
 

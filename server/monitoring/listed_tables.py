@@ -1,7 +1,5 @@
 """Returns the names of the listed system tables without a running server."""
 
-from __future__ import annotations
-
 from rewinddb.server.monitoring import NAMES as VITAL_TABLES
 from rewinddb.server.system_tables import ServerInfo, SystemTables
 

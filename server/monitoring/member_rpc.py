@@ -5,8 +5,6 @@
 All servers are queried in parallel, with a short timeout. A server that has not replied by then is omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import Any, Final, Protocol

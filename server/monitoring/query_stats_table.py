@@ -4,8 +4,6 @@
 is an error, since the sums would be too low.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 

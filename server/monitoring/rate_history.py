@@ -1,7 +1,5 @@
 """The query, read and write rates of the last hour, kept in memory for the console's chart."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import zip_longest

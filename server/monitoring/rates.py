@@ -4,8 +4,6 @@ Disk I/O is measured only for the whole process, and is attributed to tables in 
 wrote in the same second. `tick` takes one step per table in use.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container
 from itertools import filterfalse
 from pathlib import Path
@@ -23,7 +21,7 @@ def disk_totals() -> tuple[int, int]:
     try:
         lines = dict(line.split(": ") for line in _IO.read_text(encoding="ascii").splitlines())
         return int(lines["read_bytes"]), int(lines["write_bytes"])
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return 0, 0
 
 

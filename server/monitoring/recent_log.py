@@ -3,8 +3,6 @@
 Their number is bounded. Every line gets a distinct timestamp, because the timestamp is its ID.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections import deque

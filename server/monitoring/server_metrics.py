@@ -3,8 +3,6 @@
 They are computed on each scrape of the HTTP port, and agree with the system tables.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial

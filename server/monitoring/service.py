@@ -1,7 +1,5 @@
 """Creates the monitoring system tables and connects them to a server."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial

@@ -7,8 +7,6 @@ Each server has its own statistics, keyed by subject (SERVER, REACTOR, HISTORY o
 others'.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Final, TypedDict
 

@@ -4,8 +4,6 @@ Each process accepts connections up to its own file descriptor budget, so togeth
 can. A process at its budget therefore returns a connection to the sender, which keeps it from then on.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 

@@ -1,7 +1,5 @@
 """Brings a reader's catalog up to date before a login (see `proxy/logins`)."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from rewinddb.proxy.logins import OnConfirmed

@@ -3,8 +3,6 @@
 Invariant: NotLeader is raised before any side effect, so the whole query can be forwarded to the server.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Any, Final

@@ -4,8 +4,6 @@ Invariant: when a client gets the response to its write, its changefeed already 
 the feed. An unresponsive reader delays responses only briefly.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final

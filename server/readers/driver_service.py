@@ -5,8 +5,6 @@
 Driver handling that both need belongs here; each passes in its own components.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 from functools import partial

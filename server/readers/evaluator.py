@@ -4,8 +4,6 @@ Invariants: a query's names, permissions and rows are looked up only after all e
 and the server receives a connection's queries in the order in which the reader received them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final, NoReturn

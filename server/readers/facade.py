@@ -4,8 +4,6 @@ A server has `Readers` if its memory plan allows any, even before they start. Ot
 the same interface and publishes nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial

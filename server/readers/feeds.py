@@ -4,8 +4,6 @@ Invariant: a driver sees its feed as open only after the server knows of it. Fro
 driver before the response to its write, as on the server itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final

@@ -6,8 +6,6 @@ A reader can switch to a newer checkpoint. Entries applied since it requested on
 checkpoint without notifications, because its feeds have already received them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 The server starts its readers itself, so both run the same version and these need no compatibility guarantees.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

@@ -9,8 +9,6 @@ the remainder is split only after a few milliseconds. Each part has a time limit
 split again among idle processes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
 from functools import partial
@@ -229,7 +227,7 @@ class ParallelScan:
         try:
             part.read(env, self._stream)
             self._store_result(keys, part.partial_result(env), scan.rest)
-        except (NotParallelizable, ReqlError):
+        except NotParallelizable, ReqlError:
             self._is_abandoned = True  # the sequential scan raises the error, if it gets that far
 
     def _sleep(self, wake: DoneCallback) -> None:
@@ -278,7 +276,7 @@ class ParallelScan:
         is_enough = len(self._unassigned) >= workers
         try:
             self._add_unassigned([rest] if is_enough else self._scan.cut(self._env, rest, workers))
-        except (ReqlError, RewindError):  # as after a drop; a peer's result is handled outside the query's fiber
+        except ReqlError, RewindError:  # as after a drop; a peer's result is handled outside the query's fiber
             self._is_abandoned = True  # the sequential scan raises the error there
 
     def _add_unassigned(self, ranges: list[Range]) -> None:

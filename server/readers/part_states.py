@@ -4,8 +4,6 @@ The log index names that state. A process that is behind applies its log up to t
 keeps the state between the parts of a scan, since it applies further entries meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

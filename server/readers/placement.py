@@ -6,12 +6,10 @@
 A connection moves between two queries, invisibly to the driver. Placement affects only performance.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from weakref import WeakKeyDictionary
 
 from rewinddb.model.clocks import MonotonicClock
@@ -33,15 +31,12 @@ BUSY_UTILIZATION: Final = 0.5  # below this server utilization, moving connectio
 RECENT_POINT_READ_S: Final = 1.0  # how long a point read counts as recent
 
 
-T = TypeVar("T", bound=ReaderHandle)
-
-
 def driver_connections(connections: Mapping[int, Any]) -> list[Connection]:
     """The driver connections, excluding HTTP ones."""
     return [connection for connection in connections.values() if isinstance(connection, Connection)]
 
 
-def rebalance(surplus: Sequence[Connection], readers: dict[T, int]) -> None:
+def rebalance[T: ReaderHandle](surplus: Sequence[Connection], readers: dict[T, int]) -> None:
     """Moves `surplus` connections to readers while they have fewer than the server would keep.
 
     `readers` maps each reader to its connection count. A connection with a running query moves once that is answered,

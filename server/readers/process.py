@@ -8,8 +8,6 @@ Usage: `python -m rewinddb.app.reader PARENT CHANNEL CONNECTIONS PAGE`. PARENT i
 the others are inherited file descriptors.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import gc

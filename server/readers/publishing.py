@@ -3,8 +3,6 @@
 Invariant: the page is updated before any response, message or local read can reveal the new state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

@@ -3,8 +3,6 @@
 When in doubt, the server runs the query. It is forwarded whole, before any of it has run.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from rewinddb.proxy.query_analysis import BEYOND_READS, iter_terms, root_has_trait

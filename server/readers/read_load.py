@@ -3,8 +3,6 @@
 A server that is idle, often writes, or serves point reads to a single connection stays one process.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from typing import Final

@@ -3,8 +3,6 @@
 If a process exits or its channel closes, both are torn down, exactly once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

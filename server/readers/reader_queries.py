@@ -1,7 +1,5 @@
 """The readers' rows in the `processes`, `connections` and `jobs` system tables."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import ExitStack, suppress
 from typing import Any, Final

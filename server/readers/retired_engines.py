@@ -1,7 +1,5 @@
 """Keeps a reader's earlier checkpoints open while queries still read them, and then deletes them."""
 
-from __future__ import annotations
-
 import shutil
 from dataclasses import replace
 from math import inf

@@ -9,8 +9,6 @@ Messages flow in both directions. The requester assigns each part a `number`:
     [DONE, number, ScanPartResult or null]    null: the part was declined
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 They affect only where a query runs. If no other process can take it, it runs locally.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -110,7 +108,7 @@ class ScanningEvaluator(ReqlEvaluator):
             self.run(part.body, QueryContext(part.user, ("", 0), 0, fibers), scan)
         except PartDone as done:
             return ScanPartResult(msgspec.msgpack.encode(done.result), done.rest, done.rows_read)
-        except (NotParallelizable, ReqlError):
+        except NotParallelizable, ReqlError:
             pass  # the requester reruns the range and raises the error, if it gets that far
         return ScanPartResult(None, None)
 
@@ -161,6 +159,6 @@ class ServerEvaluator(ScanningEvaluator):
         if scanner is not None:
             try:
                 return scanner.forwarder.forward(READER, body, context)
-            except (NotLeader, LinkLost):
+            except NotLeader, LinkLost:
                 pass  # the reader is lagging or has exited
         return self.run(body, context)

@@ -4,8 +4,6 @@ Invariant: the server updates the page before it acknowledges a write, and a rea
 begins. Each value has its own 64-bit slot and is written atomically.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import tempfile

@@ -3,8 +3,6 @@
 A server without readers does not use this module's evaluator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

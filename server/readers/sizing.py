@@ -4,8 +4,6 @@ The server and its readers share the resources that the server would have had al
 there are fewer readers.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import stat

@@ -3,8 +3,6 @@
 Each message carries one file descriptor, so the kernel preserves message boundaries.
 """
 
-from __future__ import annotations
-
 import logging
 import socket
 

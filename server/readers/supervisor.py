@@ -3,8 +3,6 @@
 A reader failure closes that reader's client connections and has no other effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shutil

@@ -3,8 +3,6 @@
 Adding a table takes one `SystemTable` and no other change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The `db_config` system table, whose writes create, rename and drop databases (tables/db_config.cc)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

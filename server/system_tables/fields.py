@@ -1,18 +1,14 @@
 """Validates rows written to system tables, with RethinkDB's messages (clustering/administration/datum_adapter.cc)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Database
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.terms.layouts import NAME, NAME_RULE
-
-T = TypeVar("T")
 
 UUID_TEXT: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}\Z")
 
@@ -75,13 +71,13 @@ def is_uuid(value: Any) -> bool:
     return value.__class__ is str and UUID_TEXT.match(value) is not None
 
 
-def array_of(value: Any, read: Callable[[Any], T]) -> list[T]:
+def array_of[T](value: Any, read: Callable[[Any], T]) -> list[T]:
     if value.__class__ is not list:
         raise ReqlOpFailedError(f"Expected an array, got {d.print_datum(value)}")
     return [read(item) for item in value]
 
 
-def set_of(value: Any, read: Callable[[Any], T]) -> set[T]:
+def set_of[T](value: Any, read: Callable[[Any], T]) -> set[T]:
     """Reads an array as a set, rejecting duplicates."""
     items = array_of(value, read)
     out: set[T] = set()

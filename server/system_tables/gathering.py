@@ -4,8 +4,6 @@ A read gathers the rows of all members that answer, and a write goes to the memb
 members have a key, the first of `ClusterTables.servers` counts. Queries in the read mode "outdated" do not come here.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -3,8 +3,6 @@
 Permissions are stored in the user's document, so they are deleted with the user.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, NotRequired, TypedDict

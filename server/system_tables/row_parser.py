@@ -1,14 +1,10 @@
 """Validates the rows that users write to RewindDB's own system tables. Unknown fields are errors."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 from rewinddb.model.errors import BadSetting, ReqlOpFailedError
 from rewinddb.model.repair_selection import RepairSelection, with_singular_forms
-
-T = TypeVar("T")
 
 
 def refuse(message: str) -> ReqlOpFailedError:
@@ -75,7 +71,7 @@ class RowParser:
             raise refuse(f"A row of `{self._table}` has no field `{min(self._row)}`; it may have: {known}.")
 
 
-def checked(check: Callable[[], T]) -> T:
+def checked[T](check: Callable[[], T]) -> T:
     """Runs a check and converts its BadSetting to a ReQL error."""
     try:
         return check()

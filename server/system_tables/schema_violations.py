@@ -1,7 +1,5 @@
 """The `schema_violations` system table, which counts and lists the rows that do not match a proposed schema."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ Settings that users change at run time (name, tags, cache size) are in the catal
 such as ports, is local to each server.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any, Final, Literal

@@ -1,7 +1,5 @@
 """The system tables `server_config`, `server_status` and `cluster_config` (clustering/administration/servers)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from typing import Any, Final, TypedDict

@@ -6,13 +6,11 @@ A system table is a function from the server's state to rows, called on every re
 stored table, so every ReQL term works on it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 from uuid import UUID, uuid5
 
 from rewinddb.model import datum as d
@@ -28,9 +26,6 @@ from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB
 from rewinddb.reql.tables.stored_tables import SystemTableRows
 
 TABLE_UUID_NAMESPACE: Final = UUID("0eabef01-6deb-4069-9a2d-448db057ab1e")
-
-
-_T = TypeVar("_T")
 
 
 @dataclass
@@ -71,14 +66,14 @@ class RowChange:
     after: Callable[[], Row | None] | None = None
     prepared: Mapping[Hashable, Any] = field(default_factory=dict)
 
-    def prepare(self, key: Hashable, context: Callable[[], AbstractContextManager[_T]]) -> _T:
+    def prepare[T](self, key: Hashable, context: Callable[[], AbstractContextManager[T]]) -> T:
         """Returns the value of a context that takes long to enter, and lasts until the effects are applied.
 
         At first it abandons the write, which starts again once the context was entered outside the catalog lock.
         """
         if key not in self.prepared:
             raise NeedsPreparation(key, context)
-        return cast(_T, self.prepared[key])
+        return cast(T, self.prepared[key])
 
     def document(self, collection: str) -> Row | None:
         """The system document under the row's key, or None if there is none or the key is not a string."""

@@ -3,8 +3,6 @@
 A row is validated as a whole, against the latest catalog, before anything changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any, NotRequired, TypedDict

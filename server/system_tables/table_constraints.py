@@ -3,8 +3,6 @@
 A row has them only while they are in use. A field that is missing or null removes its constraint, or accepts the loss.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 Every table is on every server, so all tables have the same availability.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

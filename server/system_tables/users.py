@@ -3,8 +3,6 @@
 Invariant: a password is converted to keys immediately and never appears in the log, a table or a response.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from collections.abc import Callable, Iterator
@@ -226,7 +224,7 @@ def _keys(row: fields.FieldReader) -> tuple[bytes, bytes, bytes]:
     for name in ("salt", "stored_key", "server_key"):
         try:
             key = base64.b64decode(fields.string(row.require(name)), validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             key = b""
         if not key or (name != "salt" and len(key) != 32) or len(key) > 64:
             raise ReqlOpFailedError(f"Expected `{name}` to be a key in base64.")

@@ -4,8 +4,6 @@ The new row is computed from the latest row, with no concurrent catalog change. 
 as an error in the write result, with RethinkDB's message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
 from typing import Any, Final

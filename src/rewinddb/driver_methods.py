@@ -15,8 +15,6 @@ Each method builds plain ReQL on the tables of the `rethinkdb` database, so it w
 functions, and can be written out in any other driver. Failures raise ReqlRuntimeError with the reason.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

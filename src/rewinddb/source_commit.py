@@ -3,8 +3,6 @@
 `git archive` and setup.py write it into source_commit.txt. In a checkout, that file holds a placeholder.
 """
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from typing import Final
@@ -29,5 +27,5 @@ def _describe(checkout: Path) -> str:
     command = ["git", "describe", "--always", "--dirty", "--exclude=*", f"--abbrev={DIGITS}"]
     try:
         return subprocess.run(command, cwd=checkout, capture_output=True, text=True, check=True).stdout.strip()
-    except (OSError, subprocess.CalledProcessError):  # git is missing, or the checkout belongs to another user
+    except OSError, subprocess.CalledProcessError:  # git is missing, or the checkout belongs to another user
         return UNKNOWN

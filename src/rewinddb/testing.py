@@ -8,8 +8,6 @@ With `pytest_plugins = ["rewinddb.testing"]` in `conftest.py`, tests get the fix
 when the test process is killed.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """A random history whose base backups are incremental where possible, as a server's are."""
 
-from __future__ import annotations
-
 import random
 import secrets
 from pathlib import Path

@@ -3,8 +3,6 @@
 A fault is determined by the number of the operation, so that a failing case can be reproduced.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable
 from typing import Any

@@ -3,8 +3,6 @@
 Tests describe a request as one flat dict, so that they can vary single fields, and get the result in its JSON form.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any

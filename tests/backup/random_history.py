@@ -3,8 +3,6 @@
 The model consists of plain dictionaries and is independent of storage, blocks, segments and plans.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import closing

@@ -3,8 +3,6 @@
 It is deterministic and runs no storage engine, so a test can cover many cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """An SFTP server on the local file system, in a thread with its own event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Coroutine

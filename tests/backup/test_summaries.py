@@ -1,7 +1,5 @@
 """The JSON fields of vault listings, restore plans, verifications and drills."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

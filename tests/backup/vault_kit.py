@@ -1,7 +1,5 @@
 """In-memory vaults with hand-built base backups and segments, which pass every check until a test corrupts them."""
 
-from __future__ import annotations
-
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any

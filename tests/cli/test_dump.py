@@ -1,7 +1,5 @@
 """The options, summaries and progress bars of the dump commands, without a server."""
 
-from __future__ import annotations
-
 import json
 import re
 import socket

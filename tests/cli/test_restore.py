@@ -1,7 +1,5 @@
 """`rewinddb restore --data-dir` restores a vault into a new cluster's data directory, without a server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

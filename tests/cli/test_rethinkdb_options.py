@@ -1,7 +1,5 @@
 """RethinkDB's command lines and settings files start this server, or explain the difference."""
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 

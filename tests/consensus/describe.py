@@ -1,7 +1,5 @@
 """Formats messages, entries and states as they appear in transcripts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 

@@ -3,8 +3,6 @@
 A file gets its final name only after its size and hash match those in the snapshot's metadata.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

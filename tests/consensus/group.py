@@ -1,7 +1,5 @@
 """A Raft group driven by a transcript, which triggers every message, disk write and tick."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from typing import NoReturn
@@ -126,7 +124,7 @@ class Group:
         problem = ""
         try:
             command(directive)
-        except (NotLeader, Overloaded):
+        except NotLeader, Overloaded:
             problem = "raft proposal dropped"
         except ValueError as error:
             problem = str(error)

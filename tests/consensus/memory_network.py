@@ -1,7 +1,5 @@
 """An in-memory reactor with a manual clock, whose connections can be slowed, cut or corrupted."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

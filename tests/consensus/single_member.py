@@ -1,7 +1,5 @@
 """A single Raft member whose peers are simulated by the test, with a disk that syncs instantly."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The catch-up rate limiter: bursts and pauses, with larger bursts while the log grows."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """How a leader finds the point where a member's log matches its own, and when it sends a snapshot instead."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.consensus.messages import ConfState, Kind, Message, Snapshot

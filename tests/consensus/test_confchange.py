@@ -1,7 +1,5 @@
 """Properties of membership changes: the result is consistent, and consecutive quorums overlap."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from itertools import combinations
 

@@ -1,7 +1,5 @@
 """Raft extensions beyond figure 2: pre-vote, check-quorum, leases, reads, leadership transfer, limits, batching."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.consensus.core import RaftConfig, Role

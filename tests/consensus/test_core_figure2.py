@@ -3,8 +3,6 @@
 Additions of this implementation, such as the hint in a rejection, are tested elsewhere.
 """
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.consensus.core import Role

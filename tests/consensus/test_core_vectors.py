@@ -1,7 +1,5 @@
 """The runner of etcd's Raft cases. `make explore IN=upstream` runs the cases themselves."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """When the applied state is flushed, and how much of the log is released afterwards."""
 
-from __future__ import annotations
-
 import pytest
 from twisted.internet.defer import Deferred
 

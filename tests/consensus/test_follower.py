@@ -1,7 +1,5 @@
 """Followers and candidates: replies, forwarding and elections."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What a leader sends and when: every missing entry is sent, and none twice."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.consensus.messages import (

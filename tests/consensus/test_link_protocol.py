@@ -1,7 +1,5 @@
 """The handshake and framing of links, without I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Encoding of messages and configuration changes: round trips, and errors for invalid bytes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

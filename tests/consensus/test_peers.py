@@ -1,7 +1,5 @@
 """Peer links over an in-memory network: delivery, refusals, and slow or silent peers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise

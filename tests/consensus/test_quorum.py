@@ -1,7 +1,5 @@
 """Quorum arithmetic against brute-force definitions."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 import pytest

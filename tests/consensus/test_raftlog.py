@@ -1,7 +1,5 @@
 """`RaftLog` against a plain list, under random appends, syncs, snapshots and reads."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

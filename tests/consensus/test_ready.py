@@ -1,7 +1,5 @@
 """`Ready`: each change is reported once, and acknowledgements wait for the write that they depend on."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

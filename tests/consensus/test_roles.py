@@ -3,8 +3,6 @@
 The term never decreases, and the vote changes only with the term.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

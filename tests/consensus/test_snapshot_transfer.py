@@ -1,7 +1,5 @@
 """Snapshot transfer failures: both sides learn of them promptly, and invalid data is never accepted."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Iterator
 from pathlib import Path

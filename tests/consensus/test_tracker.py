@@ -1,7 +1,5 @@
 """The leader's progress tracking: the in-flight window and flow control."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -1,7 +1,5 @@
 """Waiters are resolved when their entry is applied, or as soon as it is known to be lost."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

@@ -10,8 +10,6 @@ Expected output with empty lines in it stands between two doubled rules (`----` 
 after). A backslash at the end of a command line continues it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

@@ -8,8 +8,6 @@ shows what differs, and ends with `N passed, N failed`. Messages and states are 
 line; free text that a library logs on the way (lines that start with a level) is not.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 import sys

@@ -1,7 +1,5 @@
 """Restoring users: one who had a password never ends up without one, whatever the archive or server lacks."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finding table files and inferring their formats from their names."""
 
-from __future__ import annotations
-
 import io
 import zipfile
 from pathlib import Path

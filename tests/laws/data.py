@@ -1,7 +1,5 @@
 """Hypothesis strategies for every kind of datum, in canonical form."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Properties of datums: canonical form, JSON encoding and merging."""
 
-from __future__ import annotations
-
 import copy
 import json
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """After a process is killed while applying, replaying the log restores the same state."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

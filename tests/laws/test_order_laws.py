@@ -1,7 +1,5 @@
 """Properties of the ReQL order: all its forms agree, and encoded keys sort like their values."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

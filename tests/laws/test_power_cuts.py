@@ -4,8 +4,6 @@ A directory keeps the entries that it had at its last sync. All code that fills 
 here. RocksDB syncs its own directories, which this test cannot observe.
 """
 
-from __future__ import annotations
-
 import os
 import random
 import stat

@@ -1,7 +1,5 @@
 """Properties of the TIME and BINARY pseudo-types."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

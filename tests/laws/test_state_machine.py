@@ -1,7 +1,5 @@
 """Properties of the state machine: any engine, batching, crash and replay give the same state."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from collections.abc import Callable

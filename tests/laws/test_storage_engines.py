@@ -1,7 +1,5 @@
 """The RocksDB engine matches the reference model under any mix of operations."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from pathlib import Path

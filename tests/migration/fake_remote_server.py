@@ -6,8 +6,6 @@ Only the transport is faked. Each query is evaluated and recorded, and a test ca
     DriverSession(peer).run("", r.db_list())     # it stands in for `ConnectionParams`
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The reference implementation of Grisu2, digit by digit as in Loitsch's paper."""
 
-from __future__ import annotations
-
 import math
 import struct
 

@@ -1,7 +1,5 @@
 """Deriving corrected timestamps from recorded clock steps."""
 
-from __future__ import annotations
-
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clock_steps import (
     CLOCK_STEPS,

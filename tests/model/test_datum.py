@@ -1,7 +1,5 @@
 """Parsing, canonicalizing, encoding and merging datums."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model.datum import canonical, checked_object, dumps, loads, merge, number, parse_json, to_int

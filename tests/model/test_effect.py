@@ -1,7 +1,5 @@
 """Log entry payloads: packed rows decode as single rows, and invalid payloads are rejected."""
 
-from __future__ import annotations
-
 import msgspec
 import pytest
 import zstandard

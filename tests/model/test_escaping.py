@@ -1,7 +1,5 @@
 """Escaping invisible characters for terminals and logs."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Valid keys, and RethinkDB's errors for invalid ones."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model.datum_types import MAXVAL, MINVAL

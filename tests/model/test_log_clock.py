@@ -1,7 +1,5 @@
 """The log clock against simulated clocks that jump, drift and stop."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model.log_clock import (

@@ -1,7 +1,5 @@
 """The order of types, as RethinkDB 2.4.4 sorts them."""
 
-from __future__ import annotations
-
 import itertools
 
 from rewinddb.model.datum_types import MAXVAL, MINVAL

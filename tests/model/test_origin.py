@@ -1,7 +1,5 @@
 """Origin marks: they round trip, can be read from any entry, and are compact."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

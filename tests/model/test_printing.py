@@ -1,7 +1,5 @@
 """Formatting datums, against the output of RethinkDB 2.4.4."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

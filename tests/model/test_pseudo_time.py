@@ -1,7 +1,5 @@
 """Times, against the results of RethinkDB 2.4.4."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model import pseudo_time as times

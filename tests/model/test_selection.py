@@ -1,7 +1,5 @@
 """Selecting and renaming tables."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model.errors import BadSetting, ToolFailed

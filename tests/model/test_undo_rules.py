@@ -1,7 +1,5 @@
 """The rules of docs/undo.md for one row: conflicts come from the log, and no write is reverted twice."""
 
-from __future__ import annotations
-
 import cProfile
 from typing import Any
 

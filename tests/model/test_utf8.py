@@ -1,7 +1,5 @@
 """Decoding invalid UTF-8."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

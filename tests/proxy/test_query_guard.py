@@ -1,7 +1,5 @@
 """Aborting queries that exhaust CPU time or memory."""
 
-from __future__ import annotations
-
 import sys
 import weakref
 from types import FrameType

@@ -1,7 +1,5 @@
 """Formatting and redaction of queries in the server log."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

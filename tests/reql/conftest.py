@@ -8,8 +8,6 @@ proposed. The `world` fixture applies entries late, as a real log does: while a 
         assert run(r.table("t").count()) == 1
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

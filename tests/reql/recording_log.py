@@ -1,7 +1,5 @@
 """A log for `SmallWorld` that records its entries."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.effect import decode_stored

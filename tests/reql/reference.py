@@ -4,8 +4,6 @@ It shares no code with the server except the datum order, and supports only the 
 generates.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model import order

@@ -2,8 +2,6 @@
 python -m tests.sim --seeds N [--jobs J]    N histories; each that fails with the command that replays it
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

@@ -5,8 +5,6 @@ entry is on a quorum of disks and in the log of every later leader. Votes and ac
 are sent. All servers have the same state at each applied index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Simulated clients that read and write registers, one operation at a time, and record the history."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from math import inf

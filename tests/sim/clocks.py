@@ -4,8 +4,6 @@ Each member runs the real `LogTime`. The log is a list of timestamps and clock s
 `tests.sim.simulation`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from random import Random
 from typing import Any

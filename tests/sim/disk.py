@@ -8,8 +8,6 @@ As on Linux, a failed sync marks unwritten sectors as clean: they stay readable 
 and a power loss discards them.
 """
 
-from __future__ import annotations
-
 import errno
 from pathlib import Path
 from random import Random

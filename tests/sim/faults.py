@@ -3,8 +3,6 @@
 When the workload ends, all faults except lost disks are repaired, and pending member removals are completed.
 """
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 
@@ -255,7 +253,7 @@ class Faults:
             return False
         try:
             leader.node.propose_conf_change(change)
-        except (NotLeader, Overloaded):
+        except NotLeader, Overloaded:
             return False
         names = " ".join(f"{each.kind.name} {each.member_id}" for each in change.changes)
         self._world.log(f"leader {leader.id} is asked for {names or 'leaving the joint configuration'}")

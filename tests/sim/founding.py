@@ -7,8 +7,6 @@ Requests may arrive after their sender has timed out.
 The invariant, checked after each event, is that at most one cluster can serve.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from itertools import count
 from typing import Any

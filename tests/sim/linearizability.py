@@ -6,8 +6,6 @@ never visits the same set of operations with the same value twice. An operation 
 at any later time, or never.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import Enum

@@ -1,7 +1,5 @@
 """Deliberate bugs that the simulation must detect. Each replaces one function with a faulty version."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

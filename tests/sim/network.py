@@ -1,7 +1,5 @@
 """A simulated network that drops, duplicates, delays and reorders messages, and supports one-way partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Derives a history's parameters from its seed: servers, settings and faults."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from random import Random
 

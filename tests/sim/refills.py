@@ -1,7 +1,5 @@
 """Damages the rows of a simulated server, and requests its refill. The node's part is the real one."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from rewinddb.consensus.messages import REFILL_CONTEXT, Kind, Message

@@ -4,8 +4,6 @@ Only the `Disk`, the engine's last flush and `installed` survive a crash; `start
 thread is replaced by simulation events.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random

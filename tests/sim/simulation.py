@@ -1,7 +1,5 @@
 """Runs one history from its seed: servers, clients and faults, with invariant checks."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass

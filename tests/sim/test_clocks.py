@@ -1,7 +1,5 @@
 """Log time under clocks that jump, drift and stop, on one member or on all."""
 
-from __future__ import annotations
-
 from random import Random
 
 import pytest

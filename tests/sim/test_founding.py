@@ -1,7 +1,5 @@
 """Bootstrap creates exactly one cluster under any faults, and the simulation detects bugs in the protocol."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The linearizability checker, against small known histories and against brute force."""
 
-from __future__ import annotations
-
 from itertools import permutations
 from math import inf
 

@@ -1,7 +1,5 @@
 """The simulation detects each deliberate bug."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.sim.mutations import MUTATIONS, Mutation

@@ -1,7 +1,5 @@
 """Histories of whole servers. `python -m tests.sim --seeds N` runs more of them, `--seed N` replays one."""
 
-from __future__ import annotations
-
 import gc
 import os
 import subprocess

@@ -9,8 +9,6 @@ shows where it took effect. The checker then runs the programs one at a time on 
 - A program that was acknowledged has taken effect, and one that failed definitely has not.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from random import Random

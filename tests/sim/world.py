@@ -4,8 +4,6 @@ Nothing that runs in it may use the real clock, real randomness, threads or the 
 run in the order in which they were scheduled.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from heapq import heappop, heappush

@@ -1,7 +1,5 @@
 """Fixtures that run a test on each engine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

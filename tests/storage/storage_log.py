@@ -1,7 +1,5 @@
 """Helpers that create databases, tables, indexes and rows, and feed them to a state machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

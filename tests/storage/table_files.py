@@ -5,8 +5,6 @@
 Format 6 (rocksdb/table/format.cc). A file that is not understood fails the test.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

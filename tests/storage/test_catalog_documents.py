@@ -1,7 +1,5 @@
 """The catalog round trips through the engine, and loading leaves nothing of a previous catalog."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Reading checkpoints of a running server, and bulk-loading directories from them."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Pausing compactions never blocks closing or writing indefinitely."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """An engine's caches are invalidated, cleared and shrunk together."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.model.keys import after_prefix

@@ -1,7 +1,5 @@
 """The RocksDB engine, with all its caches, behaves like a sorted dict."""
 
-from __future__ import annotations
-
 import random
 from itertools import islice
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Index keys around the size limit: every kind of read returns full keys in order."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The effect of applying entries on rows, counts, catalog and listeners, on both engines."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 from pathlib import Path
 

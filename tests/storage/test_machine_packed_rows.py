@@ -1,7 +1,5 @@
 """Packed rows give the same state as single rows, for any existing rows and any interruption."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Entries written in small parts: the resulting state, the notifications and each intermediate write."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress

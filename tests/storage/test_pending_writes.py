@@ -1,7 +1,5 @@
 """Pending writes shadow the applied state until they are applied or discarded."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

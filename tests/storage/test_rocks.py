@@ -1,7 +1,5 @@
 """The RocksDB engine: rocksdict workarounds, crashes and damaged files."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """RocksDB options: the division of the cache budget, and tuning."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

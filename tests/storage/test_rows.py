@@ -1,7 +1,5 @@
 """Paged reads of the applied state concatenate to the whole table or index, in both directions."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 from pathlib import Path

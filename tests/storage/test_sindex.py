@@ -1,7 +1,5 @@
 """Secondary index entries always match the rows, also during a build."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Skipping recorded tombstone ranges never skips a live key."""
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_left
 from itertools import pairwise

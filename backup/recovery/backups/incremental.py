@@ -4,8 +4,6 @@ The parent is the vault's newest backup of the same selection, never an older on
 Any doubt about the parent or the log after it leads to a full backup, not to an error.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from pathlib import Path

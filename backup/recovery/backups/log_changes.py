@@ -9,8 +9,6 @@ cluster ID, and can reach the same log indexes and Raft terms, so those prove no
   the job that took it, under a random key that no other history has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final

@@ -3,8 +3,6 @@
 It uses the ordinary restore and backup code, and records the older backup as its parent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

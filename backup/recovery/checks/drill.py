@@ -4,8 +4,6 @@ Invariant: it finds the cluster, plans and restores with the code of a bootstrap
 passes only if a recovery would succeed, and its duration is the real RTO for this vault on this machine.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Finds the objects of an encrypted vault whose rows can be read without its key, while a verification reads them."""
 
-from __future__ import annotations
-
 from rewinddb.backup.vaults.format.sealing import MAGIC, MIN_OBJECT_BYTES
 from rewinddb.backup.vaults.format.vault_contents import LOG, image_of
 from rewinddb.backup.vaults.format.writable import WritableVault

@@ -9,8 +9,6 @@ Damage is listed in the report, not raised, and marked in the vault. It is a pro
 object, and otherwise a note. An unreachable vault raises an error.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -193,7 +191,7 @@ def _is_current(vault: Vault, image: ImageManifest) -> bool:
     """False if the base backup was deleted or made full during the check, which removes its blocks."""
     try:
         return read_manifest(vault, image.image) == image
-    except (NotInVault, UnfitArchive):
+    except NotInVault, UnfitArchive:
         return False
 
 
@@ -376,7 +374,7 @@ def _check_rows(vault: Vault, contents: VaultContents, report: VerifyReport, pro
         plan = plan or plan_restore([image], [], StopPoint(index=image.log_index))  # a gap, already reported
         try:
             rebuild_and_compare(vault, plan, image, scratch, progress, report, with_entries=True)
-        except (VaultUnavailable, DiskFull, SyncFailed):
+        except VaultUnavailable, DiskFull, SyncFailed:
             raise  # not a fault of the backup
         except RewindError as error:
             problem = f"the base backup {image.image} cannot be rebuilt from {plan.image.image}: {error}"

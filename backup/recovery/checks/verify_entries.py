@@ -3,8 +3,6 @@
 Without this, an index that was wrong on the server would survive every restore.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest

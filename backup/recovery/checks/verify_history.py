@@ -1,7 +1,5 @@
 """Verifies a cluster's whole history: its own location, those of its predecessors, and the log across each fork."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Summarizes the log for `rethinkdb.activity`: rows written and deleted over time, dropped tables, large writes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 

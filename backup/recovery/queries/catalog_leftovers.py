@@ -4,8 +4,6 @@ A change is left if its object differs, at the end of the log, from what it was 
 index that was created and dropped again is not, and neither is a dropped table once it has been undropped.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable
 from typing import Any, Final, NamedTuple
 

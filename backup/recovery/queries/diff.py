@@ -5,8 +5,6 @@ keys, and only those are looked up at the first target. Digests are compared, an
 second pass.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ that a frequent job does not hide a single mistake. Ordinary traffic looks like 
 are listed separately, and never displace a large query.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from heapq import nlargest
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Finds for `writes --where` the written rows that have met a condition, since a write alone may not show that."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path

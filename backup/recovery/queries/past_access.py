@@ -4,8 +4,6 @@ Only the worker learns which tables the past had, and only the server knows the 
 the part of the present catalog that decides, and the worker applies the same function to it as a query with `at` does.
 """
 
-from __future__ import annotations
-
 from msgspec import Struct
 
 from rewinddb.model.catalog import Catalog

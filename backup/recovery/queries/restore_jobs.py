@@ -3,8 +3,6 @@
 Past data is read and validated here. The server receives only rows that were either checked or written by this cluster.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

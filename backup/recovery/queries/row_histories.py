@@ -8,8 +8,6 @@
 Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -3,8 +3,6 @@
 A restore to that entry then gives the same rows. It copies rows in bulk, whereas an undo merges them one by one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Tracks which tables in the log are, for a user, the same table: a restore in place changes its table ID."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 

@@ -4,8 +4,6 @@ A query is known by its origin mark (model/origin). Writes without one are found
 undo by user or address counts them.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence

@@ -4,8 +4,6 @@ An operator who undoes a bad release has to guess when it began and ended. Write
 user and query text, before or after the selection show that the release began earlier or is still running.
 """
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Collection, Iterable, Sequence, Set

@@ -3,8 +3,6 @@
 It runs Python code for each statement and each large query, but not for each text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np

@@ -6,8 +6,6 @@ rule out, and neither keeps more versions than were requested. Each query that c
 if it shares its log entry with others. So does a restore in place that changed it.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence

@@ -7,8 +7,6 @@ writes are added to that one directly. This needs no second pass over the log.
 Invariant: a folded group has all row writes of its shape in its range, because an undo of its ID selects all of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import nlargest

@@ -6,8 +6,6 @@ their origin, and if a filter hides some of their writes, the ID carries that fi
 Memory is bounded: beyond the requested number of groups, the lowest-ranking ones are only counted.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

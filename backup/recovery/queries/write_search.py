@@ -1,7 +1,5 @@
 """Finds in the log who wrote what between two times. `write_groups` groups the queries and gives them their IDs."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence

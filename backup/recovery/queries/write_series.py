@@ -4,8 +4,6 @@ A *series* is consecutive queries of one origin that are certain to share a grou
 came from the log, and the others at once. Of very many groups, those that cannot be listed are only counted.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter, deque
 from collections.abc import Callable, Mapping

@@ -7,8 +7,6 @@ the list shows the totals below one of its queries. The texts that stand out get
 Invariant: no ID stands for the totals. An undo of one would revert correct writes together with the wrong ones.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -12,8 +12,6 @@ A directory gets its checkpoint name only when it is complete. A reader holds a 
 deletion unless the disk is full.
 """
 
-from __future__ import annotations
-
 import fcntl
 import os
 import re

@@ -1,7 +1,5 @@
 """Checks the conditions of `--where` against the past, before a job selects rows by them."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import closing
 from itertools import islice
@@ -20,7 +18,7 @@ from rewinddb.model.row_conditions import Condition, RowMatcher, choose_readings
 SAMPLED_ROWS: Final = 1000  # of a table's base rows, and as many of its writes
 QUICK_WRITES: Final = 20_000  # that are searched for a value before the base rows are scanned
 
-Versions = Generator[tuple[int, bytes | None], None, None]
+Versions = Generator[tuple[int, bytes | None]]
 """Rows, each with the ID of its table."""
 
 TableNames = Mapping[int, Sequence[str]]

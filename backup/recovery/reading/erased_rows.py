@@ -4,8 +4,6 @@ A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs
 tags of a query are hidden once all of its writes in the entry are.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace

@@ -4,8 +4,6 @@ The hashes are stored apart from the rest, in buckets by their leading bits, and
 keys. A bucket that cannot be read, or has a wrong checksum, matches every key.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Sequence

@@ -5,8 +5,6 @@ and table IDs mean different things in a cluster and its successor. These functi
 cluster for the history of the other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ The proof that a replica was complete at a recovery target is logged some time a
 Without this wait, a restore of a recent target would be refused only because the proof was not archived yet.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from time import sleep
 from typing import Final

@@ -6,8 +6,6 @@ checkpoint, and the log after it. A `History` provides both, wherever they are s
 Invariant: no erased row leaves a `History`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial

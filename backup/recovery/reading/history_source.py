@@ -1,7 +1,5 @@
 """Describes to a worker process where it reads history: a vault, the server's local log and checkpoints, or both."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -21,7 +19,7 @@ from rewinddb.backup.vaults.planning.url_resolution import resolve_url
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.model.selection import parse_name
-from rewinddb.server.jobs.messages import CommandT, EventT, ResultT, WorkerRequest
+from rewinddb.server.jobs.messages import WorkerRequest
 
 
 class HistorySource(Struct, frozen=True, kw_only=True):
@@ -125,11 +123,11 @@ def _resolve(ref: VaultRef, target: RecoveryTarget, image: str | None, now_ms: i
     return replace(ref, access=resolved.access, successors=resolved.successors), resolved.notes
 
 
-class HistoryRequest(WorkerRequest[ResultT, EventT, CommandT], frozen=True, kw_only=True):
+class HistoryRequest[ResultT, EventT, CommandT](WorkerRequest[ResultT, EventT, CommandT], frozen=True, kw_only=True):
     """A request that reads history. `HistoryReader` sets `source` for each attempt."""
 
     source: HistorySource = HistorySource()
 
 
-class SimpleHistoryRequest(HistoryRequest[ResultT, Never, Never], frozen=True, kw_only=True):
+class SimpleHistoryRequest[ResultT](HistoryRequest[ResultT, Never, Never], frozen=True, kw_only=True):
     """A history request without events or commands."""

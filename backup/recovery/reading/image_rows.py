@@ -3,8 +3,6 @@
 A checkpoint is hard-linked and never modified, so using one costs the same for any number of rows.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

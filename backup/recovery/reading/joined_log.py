@@ -3,8 +3,6 @@
 Invariant: entries of different histories are never mixed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 

@@ -4,8 +4,6 @@ Memory is bounded: sorted runs are spilled to compressed files, of which a limit
 A run gives up its disk space as it is read, which makes room for the rows that an undo writes meanwhile.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge

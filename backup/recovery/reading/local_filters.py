@@ -8,8 +8,6 @@ Invariant: a file is used only if the WAL has the very record with which its las
 appended only to such a file. So a filter of another history, as in a data directory that was copied back, is ignored.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import struct

@@ -7,15 +7,13 @@ state with today's databases and no tables is assumed, so only tables created si
 corrects the databases from the log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import closing
 from dataclasses import astuple, dataclass, replace
 from functools import cached_property
 from itertools import chain
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR, RETAINED_LOG_DIR, Checkpoint, blaming_checkpoint
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
@@ -41,8 +39,6 @@ from rewinddb.wal.log_tail import EntriesGone, Known, LogTail, Position
 from rewinddb.wal.record import FIRST_ENTRY_KIND, HEADER_BYTES, Record
 
 READ_BYTES: Final = 256 << 10
-
-T = TypeVar("T")
 
 
 class LogSegmentReleased(RewindError):
@@ -122,13 +118,13 @@ class LocalLog(Log):
         """Like `read` within `ranges`, but faster: it omits membership changes, and does not decode timestamps."""
         return chain.from_iterable(self._read(self.ranges.between(first, last), None, None, _with_effects))
 
-    def _read(
+    def _read[T](
         self,
         requested: IndexRanges,
         only: RowFilter | None,
         until_ms: int | None,
         convert: Callable[[list[Record]], Iterable[T]],
-    ) -> Generator[Iterable[LogEntry | T], None, None]:
+    ) -> Generator[Iterable[LogEntry | T]]:
         with closing(self._info.open_tail()) as tail:
             folder = self._info.checkpoints_folder
             filters = None if folder is None else LocalFilters(folder / FILTERS_DIR, tail)

@@ -3,8 +3,6 @@
 Entries that pass their checksums but are invalid, as in a crafted vault, raise UnfitArchive.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -3,8 +3,6 @@
 Import this module only when there are summaries to read: NumPy costs a process 0.1 seconds and 15 MB.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -197,7 +195,9 @@ class QueryColumns:
     def records(self) -> list[QueryRecord]:
         queries = query_ids(self.query)
         origins, patterns = map(self.names.origin_of, self.origin.tolist()), self.pattern.tolist()
-        return list(map(QueryRecord, self.log_index.tolist(), self.time_ms.tolist(), queries, origins, patterns))
+        return list(
+            map(QueryRecord, self.log_index.tolist(), self.time_ms.tolist(), queries, origins, patterns, strict=True)
+        )
 
     def part(self, record: QueryRecord) -> QueryEffects:
         return self.patterns[record.pattern].as_part(record.query, record.origin)
@@ -208,7 +208,7 @@ def query_number(query: QueryId) -> int:
 
 
 def query_ids(numbers: Column) -> Iterator[QueryId]:
-    return map(QueryId, (numbers >> POSITION_BITS).tolist(), (numbers & (1 << POSITION_BITS) - 1).tolist())
+    return map(QueryId, (numbers >> POSITION_BITS).tolist(), (numbers & (1 << POSITION_BITS) - 1).tolist(), strict=True)
 
 
 def distinct(numbers: Column) -> list[int]:

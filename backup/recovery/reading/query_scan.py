@@ -1,7 +1,5 @@
 """Scans the log for which query wrote what. Undo, document history, `writes` and `activity` all read it this way."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple, cast
 

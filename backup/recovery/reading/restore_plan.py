@@ -3,13 +3,11 @@
 Restores and time-travel queries share this planning, so that a recovery target means the same everywhere.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from rewinddb.backup.images.integrity import damaged_ancestor
 from rewinddb.backup.recovery.reading.checkpoints import CheckpointDeleted, blaming_checkpoint
@@ -194,10 +192,6 @@ class Planned(Protocol):
     def base(self) -> RestorePlan: ...
 
 
-P = TypeVar("P", bound=Planned)
-T = TypeVar("T")
-
-
 @dataclass(slots=True)
 class RetryPolicy:
     """Decides whether a failed read of one source is repeated, for commands, servers and standbys.
@@ -222,7 +216,7 @@ class RetryPolicy:
         self.without, self.replans = (*self.without, image), 0
         return True
 
-    def run(self, attempt: Callable[[RetryPolicy], T], on_damage: Callable[[str], None]) -> T:
+    def run[T](self, attempt: Callable[[RetryPolicy], T], on_damage: Callable[[str], None]) -> T:
         """Applies the policy to a read in this process. `on_damage` receives the reason for each exclusion."""
         while True:
             try:
@@ -235,7 +229,7 @@ class RetryPolicy:
                 on_damage(error.message)
 
 
-def retry_with_older_image(
+def retry_with_older_image[P: Planned, T](
     plan: Callable[[Collection[str]], P], work: Callable[[P], T], on_retry: Callable[[str], None]
 ) -> tuple[P, T]:
     """Plans and runs `work`, again from an older base backup if it meets damage and one reaches the target.

@@ -4,8 +4,6 @@ Undo, diff, erasure and the restore of single rows all read the past this way. T
 not the size of their tables. Memory is bounded: writes are sorted on disk, and base rows are looked up in batches.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import merge

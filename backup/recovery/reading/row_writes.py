@@ -1,7 +1,5 @@
 """Reads single row writes from the log, in log order. `row_versions` groups them by key."""
 
-from __future__ import annotations
-
 import mmap
 from collections.abc import Collection, Container, Iterable, Iterator
 from itertools import compress

@@ -1,7 +1,5 @@
 """The two views of a `History` that readers get: the way to a recovery target, and a span without gaps."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 from rewinddb.backup.recovery.reading.image_rows import ImageRows

@@ -1,13 +1,11 @@
 """Collections that move to an unnamed temporary file in a scratch directory when they outgrow a fixed size."""
 
-from __future__ import annotations
-
 import struct
 from array import array
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
-from typing import Final, TypeVar
+from typing import Final
 from weakref import finalize
 
 from rewinddb.model.errors import BadSetting
@@ -21,9 +19,6 @@ READ_BYTES: Final = 64 << 10
 MAX_RESULT_BYTES: Final = 64 << 20  # of rows that a job returns in one message, which may not be larger either
 
 _PLACE: Final = struct.Struct("<QQ")
-
-T = TypeVar("T")
-Rows = TypeVar("Rows", bound=tuple[bytes | None, ...])
 
 
 class SpilledBytes:
@@ -64,7 +59,7 @@ class SpilledBytes:
         return self._file.read(size)
 
 
-def limited_result(items: Iterable[tuple[T, Rows]], hint: str) -> dict[T, Rows]:
+def limited_result[T, Rows: tuple[bytes | None, ...]](items: Iterable[tuple[T, Rows]], hint: str) -> dict[T, Rows]:
     """Collects rows by key for a job's result. Raises BadSetting as soon as they are too large for it."""
     found, size = {}, 0
     for key, rows in items:

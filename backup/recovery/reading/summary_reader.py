@@ -4,8 +4,6 @@ Invariant: a summary only saves work. Each row write arrives once, either in its
 read if there is no valid summary or if the row may be erased.
 """
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence

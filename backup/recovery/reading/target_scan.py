@@ -3,8 +3,6 @@
 Names are resolved at the target. In the base backup, tables may have had other names.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing

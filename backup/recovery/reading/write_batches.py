@@ -4,10 +4,8 @@ Nearly all entries only put and delete single rows. The types below make the che
 Any entry that they do not accept, valid or not, is left to `decode_stored`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
-from typing import Any, ClassVar, Final, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, ClassVar, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -17,8 +15,6 @@ from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.wal.record import Record
 
 BATCH_BYTES: Final = 32 << 10  # of payloads; the objects of a larger batch would trigger the garbage collector
-
-E = TypeVar("E", bound=LogEntry | Record)
 
 
 class _RowWrite(msgspec.Struct, array_like=True, forbid_unknown_fields=True, gc=False):
@@ -39,7 +35,7 @@ class _Delete(_RowWrite, tag=DELETE_ROW):
 _DECODER: Final = msgspec.msgpack.Decoder(tuple[Literal[1], int, list[_Put | _Delete]])
 
 
-class WriteBatch(NamedTuple, Generic[E]):
+class WriteBatch[E: LogEntry | Record](NamedTuple):
     """At least one entry. If the last is not made of single rows, its effects are in `others`, and not in `writes`."""
 
     entries: list[E]
@@ -48,7 +44,7 @@ class WriteBatch(NamedTuple, Generic[E]):
     others: list[Effect]
 
 
-def write_batches(entries: Iterable[E]) -> Iterator[WriteBatch[E]]:
+def write_batches[E: LogEntry | Record](entries: Iterable[E]) -> Iterator[WriteBatch[E]]:
     """Yields all the entries, in order. Raises Corrupt."""
     remaining, decode = iter(entries), _DECODER.decode
     while True:

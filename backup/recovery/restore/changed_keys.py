@@ -1,7 +1,5 @@
 """Collects the rows whose stored index entries a restore must not reuse."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from typing import Final

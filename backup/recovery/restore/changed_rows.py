@@ -3,8 +3,6 @@
 In its chunks, a row is its text at the target, or ABSENT, or MOVED.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing
 from itertools import groupby

@@ -5,8 +5,6 @@ slow the server is. Each file holds a chunk compressed, as the log will store it
 process has that form anyway. Files are reused because writing new ones takes three times as long.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Validates table definitions that may come from an untrusted vault."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -3,8 +3,6 @@
 The files do not depend on IDs, which a restore into a running server assigns later and in another process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path

@@ -3,8 +3,6 @@
 The log after the target is read too, because a dead connection or a server's downtime is recorded only afterwards.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterable, Mapping
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Builds the missing secondary indexes of a storage directory that is not being served yet."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ Each row is read and decoded once, for all indexes of its table. The calling pro
 first rows show that starting more processes will pay.
 """
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Collection, Iterable
@@ -153,7 +151,7 @@ class _Build:
         files = {self._scratch / f"{number}.sst": part for number, part in enumerate(partitions(self._runs))}
         steps: Iterable[None]
         if pool is None:
-            steps = map(write_partition, files.values(), files)
+            steps = map(write_partition, files.values(), files, strict=True)
         else:
             futures = [pool.submit(write_partition, partition, path) for path, partition in files.items()]
             steps = (future.result() for future in as_completed(futures))

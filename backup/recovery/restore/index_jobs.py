@@ -1,7 +1,5 @@
 """The worker job that computes index entries for a running server."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 

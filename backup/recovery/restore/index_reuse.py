@@ -6,8 +6,6 @@ An entry names its row, so the stale ones are found without the old rows. Stored
 becomes one file. Other processes convert them while the calling one computes the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from itertools import compress

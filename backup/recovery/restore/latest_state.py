@@ -3,8 +3,6 @@
 A bootstrap and a restore drill share these steps, so that a drill tests what a real recovery would do.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Collection
 

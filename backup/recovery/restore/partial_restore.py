@@ -4,8 +4,6 @@ Each backup and the log after it supply the tables that it holds and those creat
 or not at all, and missing tables are reported if any backup names them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace

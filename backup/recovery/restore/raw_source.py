@@ -3,8 +3,6 @@
 A manifest's hashes cover the erased rows, and so must a backup that replaces older ones.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ checkpoints, for all tables or some. The directory gets its final name only when
 attempt removes the leftovers of an interrupted one.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections import defaultdict
@@ -16,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import dropwhile
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.image_rows import SCRATCH_SETTINGS
@@ -50,7 +48,6 @@ STEP_ROWS: Final = 256  # merged rows per write, unless they are large
 STALL_RETRY_S: Final = 0.005
 
 IndexFunctions = Callable[[Table, Index], IndexFunction]
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +85,7 @@ def scratch_directory(path: Path) -> Iterator[Path]:
         shutil.rmtree(path, ignore_errors=True)
 
 
-def outlasting_stalls(write: Callable[[], T]) -> T:
+def outlasting_stalls[T](write: Callable[[], T]) -> T:
     """Repeats a write for as long as a slow disk stalls the storage engine."""
     while True:
         try:

@@ -5,8 +5,6 @@ as described in `new_log`. Schedules are disabled unless the new cluster replace
 are built before the directory is published, so no server can become ready without them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from contextlib import closing

@@ -8,8 +8,6 @@ end. Blocks of this cluster's own backups need no row checks: the log holds the 
 theirs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from operator import lt
@@ -154,7 +152,7 @@ def _chunks_from_blocks(
         keys, rows = content.rows()
         if not rows:
             continue
-        if keys[0] <= last_key or not all(map(lt, keys, islice(keys, 1, None))):
+        if keys[0] <= last_key or not all(map(lt, keys, islice(keys, 1, None), strict=False)):
             raise UnfitArchive(f"Table {name} has rows that are not in key order.")
         check_rows(name, table.primary_key, keys, rows)
         last_key = keys[-1]

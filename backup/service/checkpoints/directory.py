@@ -7,8 +7,6 @@ link them.
 may overlap with a deletion.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import logging

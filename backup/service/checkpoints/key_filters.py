@@ -1,7 +1,5 @@
 """Keeps the key filters of the local log up to date, in a short worker whenever enough has been written."""
 
-from __future__ import annotations
-
 import logging
 from contextlib import closing
 from typing import Final, NamedTuple

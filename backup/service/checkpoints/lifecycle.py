@@ -4,8 +4,6 @@ Invariant: the log is complete from each checkpoint to the present. A checkpoint
 snapshot was installed or the log was released, is deleted.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass

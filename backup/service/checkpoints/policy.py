@@ -8,8 +8,6 @@ A checkpoint that the repair of an accident needs is *protected*. It does not co
 disk, and goes only when the disk has no room for it.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Records why the local history begins where it does, for the server's log and for the errors of undos and restores."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from enum import Enum
@@ -53,7 +51,7 @@ class WindowStart:
         self._oldest: Checkpoint | None = None
         try:
             self._losses = _decode(self._file.read_text(encoding="ascii"))
-        except (OSError, ValueError, KeyError):  # nothing was deleted yet. Damage is the scrub's to report
+        except OSError, ValueError, KeyError:  # nothing was deleted yet. Damage is the scrub's to report
             self._losses = []
 
     @property

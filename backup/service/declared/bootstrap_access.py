@@ -1,7 +1,5 @@
 """Opens `bootstrap.vault` in the same way for a recovery, a standby and a drill."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ Backups use the rows of `vaults`, but a recovery has only the file. While the tw
 both. Otherwise a worker follows the file into its vault, at growing intervals.
 """
 
-from __future__ import annotations
-
 import logging
 import shlex
 from collections.abc import Collection, Iterator

@@ -1,13 +1,11 @@
 """Validates declared vaults and schedules with the parsers of their system tables, and compares them with the rows."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.backup.service.documents import (
@@ -27,14 +25,12 @@ from rewinddb.model.documents import Row
 from rewinddb.model.errors import BadSetting, ReqlError
 from rewinddb.model.suggestions import did_you_mean
 
-DeclaredT = TypeVar("DeclaredT", VaultDocument, ScheduleDocument)
-
 KEY_FIELDS: Final = ("key_file", "passphrase_file")
 SWITCHES: Final = ("pause", "enabled")  # commands turn these, so they are compared only if the file sets them
 
 
 @dataclass(frozen=True)
-class Entry(Generic[DeclaredT]):
+class Entry[DeclaredT: (VaultDocument, ScheduleDocument)]:
     """A declared row of the system table `table`: as it was written, and as it would be stored."""
 
     table: str
@@ -73,7 +69,7 @@ def parse_declarations(settings: Backup) -> Declarations:
     """Raises BadSetting with the mistake of each entry. The tables of a schedule need not exist yet."""
     errors: list[str] = []
 
-    def parse_all(
+    def parse_all[DeclaredT: (VaultDocument, ScheduleDocument)](
         setting: str, rows: Sequence[Row], parse: Callable[[Row], Entry[DeclaredT]]
     ) -> list[Entry[DeclaredT]]:
         entries: list[Entry[DeclaredT]] = []

@@ -3,8 +3,6 @@
 The leader acts on its own file. Every member compares its file with the rows.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Iterator
@@ -13,7 +11,6 @@ from typing import Final
 from rewinddb.backup.service.declared.bootstrap_check import BootstrapCheck
 from rewinddb.backup.service.declared.entries import (
     KEY_FIELDS,
-    DeclaredT,
     Entry,
     insert_command,
     parse_declarations,
@@ -163,7 +160,9 @@ class DeclaredBackups:
         worker = launcher.start(FindOtherOwner(vault=VaultRef(vault.access), cluster_id=cluster_id, claim=claim))
         return await wait_unless_stalled(launcher, worker, CHECK_TIMEOUT_S)
 
-    async def _insert(self, entry: Entry[DeclaredT], **more: bool) -> None:
+    async def _insert[DeclaredT: (VaultDocument, ScheduleDocument)](
+        self, entry: Entry[DeclaredT], **more: bool
+    ) -> None:
         """Inserts into the system table, as the commands do."""
         if not self._may_write:
             return
@@ -187,7 +186,9 @@ class DeclaredBackups:
 
     # -- issues
 
-    def _entry_issues(self, entry: Entry[DeclaredT], stored: DeclaredT | None) -> Iterator[Issue]:
+    def _entry_issues[DeclaredT: (VaultDocument, ScheduleDocument)](
+        self, entry: Entry[DeclaredT], stored: DeclaredT | None
+    ) -> Iterator[Issue]:
         info = {"table": entry.table, "name": entry.name}
         if stored is not None:
             differences: Row = entry.differences(stored)

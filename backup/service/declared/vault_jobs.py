@@ -1,7 +1,5 @@
 """The workers that check the vaults of a settings file without writing to them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Keeps the erasure list in every vault: also in one that is added later, was unreachable, or has lost the list."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass

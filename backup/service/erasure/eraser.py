@@ -4,11 +4,9 @@ Invariant: one entry deletes the rows, extends the erasure list and removes the 
 rows of jobs. No restore or undo runs meanwhile, since it could write versions that it has read before.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, closing
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from twisted.internet.defer import DeferredLock
 
@@ -37,8 +35,6 @@ POLL_S: Final = 0.05
 MAX_HOLD_S: Final = 2.0
 SCAN_ROWS: Final = 500
 INHERITED_QUERY: Final = "erasure on the server of this branch"  # the query text in the log
-
-T = TypeVar("T")
 
 
 class PlannedErasure(NamedTuple):
@@ -99,7 +95,7 @@ class Eraser:
         ascending = sorted((one for counted in found for one in counted.counts), key=lambda one: one[2])
         return {(table_id, key): count for table_id, key, count in ascending}, [one.message for one in errors]
 
-    async def read_history(
+    async def read_history[T](
         self, request: SimpleHistoryRequest[T], skips: Callable[[str], bool] = lambda vault: False
     ) -> tuple[list[T], list[UnreadHistory]]:
         """Returns the result for each source of history, and those that cannot be read. `skips` gets a vault's name."""

@@ -1,10 +1,8 @@
 """Removes the keys and values of erased rows from the documents of restores and undos."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import UNSET
 from msgspec.structs import replace as replace_fields
@@ -23,9 +21,6 @@ from rewinddb.model.row_conditions import Condition, MovedRow
 from rewinddb.server.jobs.queue import ACTIVE
 
 ERASED: Final = "(erased)"  # in place of a key or value
-
-JobT = TypeVar("JobT", UndoJob, RestoreJob)
-RowT = TypeVar("RowT", MovedRow, RefusedRow)
 
 
 def scrub_jobs(
@@ -105,7 +100,7 @@ class _Erased:
     def scrub_samples(self, samples: Sequence[FieldSample]) -> list[FieldSample]:
         return [sample for sample in samples if not self.shows_erased(sample)]
 
-    def scrub_where(self, job: JobT, tables: Sequence[str]) -> JobT:
+    def scrub_where[JobT: (UndoJob, RestoreJob)](self, job: JobT, tables: Sequence[str]) -> JobT:
         """Its values may be those of an erasure's own `where`, or erased keys."""
 
         def scrubbed(text: str) -> str:
@@ -118,7 +113,7 @@ class _Erased:
             job = replace(job, where=list(map(scrubbed, job.where)))
         return replace(job, moved=self.without_erased(job.moved)) if job.moved else job
 
-    def without_erased(self, rows: Sequence[RowT]) -> list[RowT]:
+    def without_erased[RowT: (MovedRow, RefusedRow)](self, rows: Sequence[RowT]) -> list[RowT]:
         return [row for row in rows if not self.has(row.key, [row.table])]
 
 

@@ -4,8 +4,6 @@
 shows, and finds those that have belonged to somebody else too.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from functools import partial

@@ -4,8 +4,6 @@ Invariant: when `run` returns, every storage file that could hold an erased row 
 newer than the call, and no link to an old file is left.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """What each server does about erasures and purges in its own caches, files and branches, and reports to the leader."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

@@ -5,8 +5,6 @@ copies that those made are derived from their jobs, each in the entry in which t
 the result together with the log index that it reached, so no entry is interpreted twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, NamedTuple

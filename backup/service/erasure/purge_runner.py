@@ -1,7 +1,5 @@
 """The leader's part of a purge: a new full backup, the deletion of older history in vaults, and the members' turn."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final

@@ -4,8 +4,6 @@ Invariant: rows are deleted only in the named table, and in the tables into whic
 Of any other covered table, only the past is left.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Describes where the bytes of erased rows remain, and until when. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

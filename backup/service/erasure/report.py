@@ -1,7 +1,5 @@
 """Describes in the row of an erasure what it covers, what it found there, and what it leaves alone. No I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final

@@ -4,8 +4,6 @@ Invariant: no document holds an erased key or a value of `where`. The leader kee
 has run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Final
 

@@ -7,8 +7,6 @@ second step, the rows stay erased, and vaults and members get the list when they
 only during the second step, which uses no vault.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field

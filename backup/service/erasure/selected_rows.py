@@ -3,8 +3,6 @@
 Invariant: a key that has belonged to somebody else in any version, in the table or a covered copy, is not among them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import islice

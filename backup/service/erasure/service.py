@@ -1,7 +1,5 @@
 """Assembles the components of erasure, and registers its system table and issues."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from rewinddb.backup.service.erasure.eraser import Eraser

@@ -1,7 +1,5 @@
 """The workers that write the erasure list to a vault, that find its other clusters, and that purge it."""
 
-from __future__ import annotations
-
 import time
 
 from msgspec import Struct

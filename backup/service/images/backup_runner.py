@@ -5,8 +5,6 @@ under a new name. The job commits the backup's log index before anything is writ
 it in the vaults.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext

@@ -3,8 +3,6 @@
 Followers are preferred, since all writes need the leader. If a member fails, the next is tried, and the leader last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final

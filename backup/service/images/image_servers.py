@@ -4,8 +4,6 @@ A member that cannot take it or stops responding raises ImageServerLost, and the
 the leader itself fails the backup.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable

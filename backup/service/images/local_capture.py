@@ -3,8 +3,6 @@
 The checkpoint and the workers are removed when the work ends.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from pathlib import Path

@@ -7,8 +7,6 @@ Each message carries its sender's whole state, so loss and duplication are harml
 abandons the backup. If the reports stop, the leader tries another server.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 import msgspec

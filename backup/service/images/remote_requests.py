@@ -4,8 +4,6 @@ The work continues only while the current leader repeats its request. Otherwise 
 removed.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from typing import Final

@@ -8,8 +8,6 @@
 Single rows go into a table that has other rows too, where a denial would be wrong. That is refused instead.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -4,12 +4,10 @@ Local checkpoints are tried first, because they are fastest. For older targets t
 that a vault lacks, as while it is paused, come from the local log.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from twisted.internet.defer import Deferred
 
@@ -35,7 +33,7 @@ from rewinddb.model.formatting import format_time
 from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs.documents import SystemDocuments
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher
-from rewinddb.server.jobs.messages import CommandT, EventT, Progress
+from rewinddb.server.jobs.messages import Progress
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.server.jobs.worker_queue import WorkerQueue
 
@@ -50,8 +48,6 @@ OUTSIDE_HISTORY: Final = ("NoBaseImage", "NotInLog", "OutsideHistory")  # as `Wo
 BEYOND_HISTORY: Final = (*OUTSIDE_HISTORY, "NeverDropped")
 BEFORE_RECOVERY_HINT: Final = "States from before this cluster's recovery need `rewinddb restore --vault URL`."
 PURGED_DURING_READ: Final = "A purge or a full disk deleted the server's history while it was being read."
-
-T = TypeVar("T")
 
 
 class NamedSource(NamedTuple):
@@ -108,7 +104,7 @@ class HistoryReader:
         """Returns the time from which relative targets such as "-10m" count."""
         return self._documents.now_ms()
 
-    def run(
+    def run[T](
         self,
         request: SimpleHistoryRequest[T],
         *targets: str,
@@ -128,7 +124,7 @@ class HistoryReader:
 
         return Deferred.fromCoroutine(run()) if user is None else self.queue.run(user, run)
 
-    def start(
+    def start[EventT, CommandT, T](
         self,
         request: HistoryRequest[T, EventT, CommandT],
         on_event: Callable[[EventT], object] = lambda event: None,
@@ -172,7 +168,7 @@ class HistoryReader:
         changed_ms = self._state.next_change_ms(log_index)
         return changed_ms is None or time_ms < changed_ms
 
-    async def try_sources(
+    async def try_sources[T](
         self,
         sources: Iterable[NamedSource],
         attempt: Callable[[str, HistorySource], Awaitable[T]],

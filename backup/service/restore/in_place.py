@@ -1,7 +1,5 @@
 """Prepares a restore that may write only the rows that differ (`row_rewrite`), and runs it if its worker agrees."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

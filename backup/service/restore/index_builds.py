@@ -4,8 +4,6 @@ Indexes are not logged, so every member does this by itself, from a checkpoint o
 anything goes wrong, the indexes return to the ordinary builder, and the restore only takes longer.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable

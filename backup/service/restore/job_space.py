@@ -4,8 +4,6 @@ While the job runs, they count as scratch files (`server/data/disk_space`), and 
 remains if it fails, and so do the rows of an undo. What remains must fit above the level at which history is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Final

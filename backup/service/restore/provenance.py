@@ -1,7 +1,5 @@
 """Records where restored rows come from (`model/provenance`), for the entry that makes them visible."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, find_table

@@ -3,8 +3,6 @@
 An invalid request is rejected before anything is read or written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from itertools import product
@@ -299,7 +297,9 @@ def validate_tables(
         maybe_yield()
     names = rename_tables([table.name for table in tables], job.renames, job.affixes)
     remote = set(job.remote_tables)
-    targets = [target for target in map(TableToRestore, tables, names) if str(target.source.name) not in remote]
+    targets = [
+        target for target in map(TableToRestore, tables, names, strict=True) if str(target.source.name) not in remote
+    ]
     if job.keys is None and not job.replace:
         check_names_free(catalog, targets)
     return targets

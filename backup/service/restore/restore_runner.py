@@ -8,8 +8,6 @@ still stored, and need not be read at all. If only a few rows of live tables hav
 `in_place` writes just those.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 from collections.abc import Callable, Sequence, Set

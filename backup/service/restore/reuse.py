@@ -6,8 +6,6 @@ Invariant: the result is what a copy would give. So the target must be in this c
 have the rows, the definition and the name that it has there. The entry that completes the restore checks that again.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -9,13 +9,11 @@ chunk compressed and uncompressed (`recovery/restore/chunk_transfer`). The two a
 this server's own code.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
@@ -31,7 +29,7 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.context.responses import DoneCallback, Fibers
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.jobs.launcher import Worker, WorkerFailed, WorkerLauncher, kill_stalled
-from rewinddb.server.jobs.messages import Event, Progress, ResultT
+from rewinddb.server.jobs.messages import Event, Progress
 from rewinddb.server.jobs.queue import Job
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import Compactions
@@ -41,9 +39,6 @@ STALL_CHECK_S: Final = 1.0
 ROOM_WAIT_S: Final = 10.0
 COMPACTION_WAIT_S: Final = 300.0  # on a busy machine, compactions get a tenth of a core or less
 ROOM_POLL_S: Final = 0.2
-
-T = TypeVar("T")
-FoundT = TypeVar("FoundT", bound=Event)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,14 +55,14 @@ class RestorePorts:
     in_thread: Callable[..., Deferred[Any]]
     is_compacting: Callable[[], bool]
 
-    async def in_fiber(self, work: Callable[[], T]) -> T:
+    async def in_fiber[T](self, work: Callable[[], T]) -> T:
         try:
             return await self.fibers.run_task(work)
         except ReqlError as error:
             raise RewindError(error.message) from error
 
 
-class RowReceiver(Generic[ResultT]):
+class RowReceiver[ResultT]:
     """Runs one worker process and receives its rows.
 
     Args:
@@ -100,7 +95,7 @@ class RowReceiver(Generic[ResultT]):
         self._outcome: ResultT | WorkerFailed
         self._worker: Worker[ResultT, ChunksTaken]
 
-    async def start(
+    async def start[FoundT: Event](
         self, request: HistoryRequest[ResultT, Any, ChunksTaken], found: type[FoundT], is_watched: bool = True
     ) -> FoundT:
         """Starts the worker and returns its event of the type `found`. Raises WorkerFailed.
@@ -126,7 +121,7 @@ class RowReceiver(Generic[ResultT]):
         event: FoundT = await self._found
         return event
 
-    async def write(self, work: Callable[[], T]) -> T:
+    async def write[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises WorkerFailed or RewindError."""
         self._is_writing = True
         return await self._ports.in_fiber(work)

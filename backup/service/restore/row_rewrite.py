@@ -11,8 +11,6 @@ earlier write to them remains. More rows of whole tables are left to a copy. Mor
 batches, which can be repeated after an interruption, since a row that has been restored no longer differs.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

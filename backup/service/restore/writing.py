@@ -9,8 +9,6 @@ Invariant: all tables get their names at one log index, after they are complete,
 successful. A restore that fails or is cancelled leaves nothing, and the next leader drops what a crash left.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

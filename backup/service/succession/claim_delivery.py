@@ -5,8 +5,6 @@ be added later or be unreachable for a while. So the leader keeps trying (`inher
 while that fails. The archivers already watch the claims, so a vault that has the claim costs no request.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from dataclasses import dataclass

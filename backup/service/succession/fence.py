@@ -7,8 +7,6 @@ Invariant: once this server has read a fencing claim in a vault that is not paus
 closes the commit gate first, and then commits the document that closes it on all members.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -7,8 +7,6 @@ Two issues are reported: the predecessor replicated a source that this cluster d
 the predecessor's backups.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Final

@@ -1,7 +1,5 @@
 """Defines and validates the jobs that `rewinddb demote` and `rewinddb promote` insert into `rethinkdb.role_changes`."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.backup.service.documents import check_key_and_name

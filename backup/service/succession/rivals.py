@@ -11,8 +11,6 @@ the last few entries of a cluster that has just been fenced.
 Invariant: a cluster that may be a copy or a rehearsal is never advised to run a command that discards another.
 """
 
-from __future__ import annotations
-
 import logging
 import shlex
 from collections.abc import Callable, Iterable, Iterator

@@ -14,8 +14,6 @@ Invariant: a new leader continues a demotion, but never a promotion, which may f
 happen when its operator has left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final

@@ -1,7 +1,5 @@
 """Lets the queries and jobs that have begun to write finish before a demotion, so that none is applied in part."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from typing import Any, Final

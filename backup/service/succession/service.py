@@ -1,7 +1,5 @@
 """Assembles this package for a server, and publishes the cluster's role in `rethinkdb.succession` and as issues."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TypedDict

@@ -6,8 +6,6 @@ Writes wait until every vault has answered or failed. One that does neither in t
 are then accepted, with an issue.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -4,8 +4,6 @@ Requests to a vault can block, so the server runs them in worker processes. Each
 function that is named like its tag.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import dropwhile

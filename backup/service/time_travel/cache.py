@@ -9,8 +9,6 @@ from all of them, it waits. An interrupted query leaves that queue, but a catalo
 still prepared, so that a client with a short timeout succeeds on a later attempt.
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 import shutil

@@ -4,8 +4,6 @@ One thread at a time reads them, and skips other tables by their key filters. As
 erased rows, which the feeds omit.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Callable, Collection, Generator
 from typing import Final
@@ -28,7 +26,7 @@ BATCH_BYTES: Final = 1 << 20
 BATCH_ENTRIES: Final = 256
 MAX_OPEN_SCANS: Final = 8  # each holds a file, a batch and one segment's filters
 
-_Scan = Generator[list[tuple[int, bytes]], None, None]
+_Scan = Generator[list[tuple[int, bytes]]]
 
 
 class HistoryLog:

@@ -5,8 +5,6 @@ copies them into a scratch file that all subscribers share. Erased rows are left
 file.
 """
 
-from __future__ import annotations
-
 import itertools
 from bisect import bisect_right
 from collections.abc import Collection

@@ -7,8 +7,6 @@ The storage engine merges both as it reads. The cost follows the written rows, a
 entries and the catalog stay those of the checkpoint, so such a directory serves only reads by primary key and scans.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The worker job that copies the end of a predecessor's archived log into a local file (see `inherited_log`)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final

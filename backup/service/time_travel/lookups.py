@@ -4,8 +4,6 @@ Each lookup is a worker job, which is too slow for a join. A table is therefore 
 quarter of what the rebuild would, so that many lookups cost about a quarter more than an immediate rebuild.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final

@@ -3,13 +3,11 @@
 A rebuilt directory gets its final name only after its indexes are built.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -55,8 +53,6 @@ MAX_FOUND_BYTES: Final = 8 << 20
 CHEAPER_READS: Final = (
     "`get` and `get_all` by primary key need no copy, and `rewinddb at` can serve a vault's past on another machine."
 )
-
-T = TypeVar("T")
 
 
 class PastCatalog(Struct, frozen=True, kw_only=True):
@@ -283,7 +279,7 @@ def _add_from_vault(
     return replace(previous, table_ids=previous.table_ids | _ids(chosen.tables))
 
 
-def _with_indexes(
+def _with_indexes[T](
     replay: Callable[..., T], source: RestoreSource, folder: Path, progress: Progress, chosen: TableSubset | None
 ) -> T:
     """Calls `rebuild` or `replay_more_tables`, and completes the indexes of the chosen tables, or of all."""

@@ -4,8 +4,6 @@ All tables are in one storage engine, which is replaced to add one. Concurrent q
 failure, the next query tries again. Until then, a few rows of a large table are looked up by key (`lookups`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final

@@ -4,8 +4,6 @@ The undo is itself an atomic query (`server/data/transactions`), so it may yield
 limits, and starts over if one of its rows is written meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ They are read from this server's log and folded per row into a scratch SQLite fi
 written meanwhile.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path

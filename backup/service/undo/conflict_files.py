@@ -5,8 +5,6 @@
 Only complete lists are served. An undo that was resumed after a crash or failover has none; a dry run lists them again.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field

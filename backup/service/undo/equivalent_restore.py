@@ -1,7 +1,5 @@
 """Names the restore that has the same result as a large undo, and costs a fraction of it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound

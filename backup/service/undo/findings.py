@@ -1,7 +1,5 @@
 """Describes in an undo's row what the worker has found: the queries, what the undo cannot do, and the warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final
 

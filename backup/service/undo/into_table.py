@@ -4,8 +4,6 @@ A table that the undo creates is closed to users who are denied the original. Th
 change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 from uuid import uuid4

@@ -1,7 +1,5 @@
 """Adds to the row of an undo that has seen all its rows what it was asked to do, and did not."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Set
 

@@ -4,8 +4,6 @@ Users may undo their own queries on tables that they may read and write; `admin`
 `ignore_write_hook`, bypassing a write hook takes `config`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final

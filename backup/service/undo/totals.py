@@ -4,8 +4,6 @@ They are committed together with the rows that they count, so they are correct a
 size.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any, Final

@@ -5,8 +5,6 @@
 An undo can be interrupted anywhere. It then reads the log again and resumes after the last row that was written.
 """
 
-from __future__ import annotations
-
 import logging
 import secrets
 import sys

@@ -4,8 +4,6 @@ The sign is that the same user ran the same query text, or one with the selected
 `recovery/queries/unselected_writes` counts those writes.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 from typing import Final

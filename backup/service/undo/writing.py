@@ -7,8 +7,6 @@ written row following a crash or failover, and a repeated undo knows what is alr
 Write hooks do not run, since they would alter the old values; `check_table_permissions` requires `config` for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -7,8 +7,6 @@ Memory is bounded by the Misra-Gries algorithm: a field with too many distinct v
 that first appears after that may have been seen before, so its count is a lower bound.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from hashlib import blake2b

@@ -4,8 +4,6 @@ It reports errors and retries with exponential backoff. Only an error that needs
 another cluster's vault, ends it. `vault_requests` describes its messages.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor

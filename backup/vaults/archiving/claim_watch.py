@@ -4,8 +4,6 @@ The poll runs in the archiver's worker, but in a thread of its own. The archiver
 and a replaced cluster must not keep accepting writes for that long.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -14,8 +14,6 @@ candidates that collide usually leave no claim behind.
 Invariant: of the candidates that start from the same newest claim, at most one wins.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Sequence

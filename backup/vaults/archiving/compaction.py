@@ -5,8 +5,6 @@ was read from the vault and found to hold the same entries. Until then, readers 
 segment is damaged; afterwards, on the merged segment if their listing is old (`segment_reader`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import chain, pairwise
 from typing import Final, NamedTuple

@@ -5,8 +5,6 @@ grow by levels (at 1 KB/s: seconds, minutes, an hour), and each byte is written 
 again until its own parts are deleted: readers recognize a merged segment and its parts by their names (`histories`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final

@@ -3,8 +3,6 @@
 Filters and query summaries that are missing, as after a crash or an upgrade, are written later, a few in each round.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Final

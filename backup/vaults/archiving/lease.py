@@ -19,8 +19,6 @@ A waiting server counts every change of the tokens, the marks and the log as a s
 RENEW_INTERVAL_S, so while it writes marks, it may renew its token less often.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 import socket
@@ -107,7 +105,7 @@ def _describe_holder(vault: Vault, token: LeaseToken | None) -> str:
     try:
         holder = json.loads(vault.get(token.name)) if token is not None else {}
         return f"Another server, on {holder['host']} with the data directory {holder['data_dir']},"
-    except (RewindError, ValueError, KeyError, TypeError):
+    except RewindError, ValueError, KeyError, TypeError:
         return "Another server"  # the token is gone, or cannot be read with this server's keys
 
 

@@ -8,8 +8,6 @@ a copy of the data directory must not inherit them: a file is valid only in the 
 Elsewhere it grants no lease, but still shows whether anybody has written to the vault since (`archived_under`).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping
@@ -163,7 +161,7 @@ def _read(data_dir: Path, name: str) -> _TokenFile:
 def _read_any(data_dir: Path, name: str) -> _TokenFile:
     try:
         return msgspec.json.decode((data_dir / WRITERS / f"{name}.json").read_bytes(), type=_TokenFile)
-    except (OSError, ValueError, msgspec.DecodeError):
+    except OSError, ValueError, msgspec.DecodeError:
         return _TokenFile()  # missing, or truncated by a crash: the server has to wait
 
 

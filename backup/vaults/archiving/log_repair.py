@@ -1,7 +1,5 @@
 """Repairs a vault's log from the WAL: fills gaps, replaces damaged segments, and deletes those of a former writer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Runs the repairs and the compaction of a vault's log in rounds, beside the thread that archives it."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

@@ -4,8 +4,6 @@ A server that was started from an old copy of its data directory has the right c
 indexes. Archiving those would mix two histories, so the two logs are compared where they overlap.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rewinddb.backup.vaults.archiving.compaction import HistoryMismatch

@@ -10,8 +10,6 @@ retention, `vault sync`, a late write, or a loss. The cost of that is independen
 Invariant: the listing only proposes work. Nothing is deleted unless a direct read shows that another segment holds it.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterable
 from math import inf

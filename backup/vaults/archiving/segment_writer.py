@@ -1,7 +1,5 @@
 """Turns WAL records into a segment, stores it and reads it back."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rewinddb.backup.vaults.format.entries import StoredEntry

@@ -9,8 +9,6 @@ was written. On a remote store these are its four requests. Other checks are mad
 The two threads share only the `SegmentListing`, and neither waits for the other's requests.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf

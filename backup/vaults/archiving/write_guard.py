@@ -4,8 +4,6 @@ Writes to a mount point succeed even after the volume is unmounted. On a remote 
 lease's token holds a random number and exists nowhere else. The label is read only where that is free, or in doubt.
 """
 
-from __future__ import annotations
-
 from rewinddb.backup.vaults.archiving.lease import WriterLease
 from rewinddb.backup.vaults.format.access import VaultMissing
 from rewinddb.backup.vaults.format.vault import Label, Vault

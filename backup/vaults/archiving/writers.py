@@ -1,7 +1,5 @@
 """Who writes to a vault besides the log archiver: a job under its cluster's lease, or a tool that has no server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from math import inf

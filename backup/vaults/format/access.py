@@ -4,8 +4,6 @@ Invariant: the settings contain no secrets. Rows, jobs, logs and manifests only 
 which the process that opens the vault reads.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -4,8 +4,6 @@ A chain is a full backup and the incremental backups that follow from it. A link
 each of its incremental tables has its `previous` version, so readers need no further manifests.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace

@@ -14,8 +14,6 @@ because it must still fence a replaced cluster that has no other.
 Invariant: a claim that cannot be read or validated is reported as a problem. It is neither obeyed nor passed over.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A log entry as a segment stores it, and as readers see it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Final, NamedTuple

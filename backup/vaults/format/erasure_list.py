@@ -6,8 +6,6 @@ Invariant: the list only grows. An object is deleted after one with all its eras
 cannot read the list returns no rows.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterable
 from typing import Final

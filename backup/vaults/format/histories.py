@@ -7,8 +7,6 @@ assigned by content, then by `raft_term`, which never decreases within a history
 Segments are read only if their names are inconclusive, so a healthy vault needs no reads.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -71,7 +69,7 @@ def find_histories(
         if segment.name not in known:
             try:
                 entries = read(segment).entries
-            except (NotInVault, UnfitArchive):  # merged since the listing, or damaged (reported elsewhere)
+            except NotInVault, UnfitArchive:  # merged since the listing, or damaged (reported elsewhere)
                 entries = ()
             known[segment.name] = {
                 index: (term, blake2b(data, digest_size=16).digest()) for index, term, _, data in entries

@@ -9,8 +9,6 @@ In a vault, `filters/<segment>` holds the filter of the segment `log/<segment>`.
 again, with the query summary in place of the hashes. `recovery/reading/local_filters` stores those of a server's log.
 """
 
-from __future__ import annotations
-
 import json
 from array import array
 from bisect import bisect_left, bisect_right

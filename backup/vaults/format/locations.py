@@ -3,8 +3,6 @@
 Invariant: a stored URL is absolute. `~` and relative paths are resolved or rejected first.
 """
 
-from __future__ import annotations
-
 import os.path
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The interface through which all of recovery reads log entries, by position."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from contextlib import closing
@@ -13,7 +11,7 @@ from rewinddb.backup.vaults.format.plan import LogGap, ReplayStep, replay_steps
 from rewinddb.backup.vaults.format.row_filter import RowFilter
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 
-Entries = Generator[LogEntry, None, None]
+Entries = Generator[LogEntry]
 
 
 class Log(ABC):

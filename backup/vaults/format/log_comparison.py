@@ -4,8 +4,6 @@ A copy of a data directory has the same cluster ID and can reach the same log in
 entries themselves show it. Raft's own entries look the same in every history, and prove nothing.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final, Literal, NamedTuple
 

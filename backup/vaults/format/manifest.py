@@ -3,8 +3,6 @@
 The manifest is written last, so its presence shows that a base backup is complete.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 from collections.abc import Container, Sequence

@@ -3,8 +3,6 @@
 Planning does no I/O. Every gap in the log is reported here, with its position, before anything is written.
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -6,24 +6,19 @@ Invariant: prefetching changes no result. An error is raised by the read that ne
 not announced, or is needed early, is read directly.
 """
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict, deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import islice
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from rewinddb.backup.vaults.format.vault import Vault
 
 MAX_REQUESTS: Final = 16
 MAX_OBJECTS: Final = 64  # requested or waiting; a reader that stops early has paid for them
 MAX_BYTES: Final = 16 << 20  # likewise; a larger object is not prefetched
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 class StoredObject(Protocol):
@@ -51,7 +46,7 @@ def prefetching(vault: Vault, objects: Iterable[StoredObject]) -> Iterator[Vault
         ahead.close()
 
 
-def map_ahead(pool: Executor, fetch: Callable[[T], R], items: Iterable[T], ahead: int) -> Iterator[R]:
+def map_ahead[T, R](pool: Executor, fetch: Callable[[T], R], items: Iterable[T], ahead: int) -> Iterator[R]:
     """Yields `fetch(item)` in order, with `ahead` calls in flight."""
     remaining = iter(items)
     in_flight = deque(pool.submit(fetch, item) for item in islice(remaining, ahead))

@@ -4,13 +4,11 @@ A summary is built with the key filter of a run of entries. It has one record fo
 keys nor values. Records are not aggregated, so that a reader can apply any period, permissions and clock corrections.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable, Sequence
 from itertools import groupby, islice
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 import zstandard
@@ -33,8 +31,6 @@ MAX_STEP_MS: Final = (1 << 31) - 1
 
 _TEXTS: Final = msgspec.msgpack.Decoder(list[str])
 _KIND_AND_TABLE: Final = itemgetter(0, 1)
-
-T = TypeVar("T")
 
 
 class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
@@ -69,7 +65,7 @@ class QuerySummary(msgspec.Struct, array_like=True, frozen=True):
             raise ValueError(error) from error
 
 
-class _Dictionary(dict[T, int]):
+class _Dictionary[T](dict[T, int]):
     """Numbers the values of a file. When it is full it forgets them, and a value that recurs gets another number."""
 
     def __init__(self) -> None:
@@ -139,7 +135,7 @@ class QueryRecorder:
                 else:
                     records += pack(entries, elapsed_ms, client, number + FIRST_PATTERN, 0, 0, text)
                 start, entries, elapsed_ms = end, 0, 0
-        except (LookupError, TypeError, OverflowError, struct.error):
+        except LookupError, TypeError, OverflowError, struct.error:
             del records[size:]
             return False
         self._log_index, self._time_ms = log_index, time_ms

@@ -4,14 +4,12 @@ A skipped run is replaced by its outline, so a reader always sees every effect t
 and the last timestamp. Only the row writes that it did not ask for are missing, and with them whole entries.
 """
 
-from __future__ import annotations
-
 import re
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -24,8 +22,6 @@ from rewinddb.model.origin import ENTRY_BYTES, WINDOW_BYTES
 
 MAX_HASHES: Final = 20_000  # with more keys, few runs could be skipped that the tables alone do not rule out
 MAX_SEARCHED_KEYS: Final = 100  # with more, decoding a payload is faster than searching it
-
-T = TypeVar("T")
 
 
 class SearchedKeys(NamedTuple):
@@ -87,7 +83,7 @@ def _key_pattern(keys: Iterable[bytes]) -> re.Pattern[bytes]:
 
 
 @dataclass(slots=True)
-class EntryRun(Generic[T]):
+class EntryRun[T]:
     """Consecutive entries to be read from `location`.
 
     Attributes:
@@ -102,7 +98,7 @@ class EntryRun(Generic[T]):
     divide: Callable[[], Iterable[EntryRun[T]]] | None = None
 
 
-def skip_runs(
+def skip_runs[T](
     runs: Iterable[EntryRun[T]], only: RowFilter, until_ms: int | None
 ) -> Iterator[EntryRun[T] | list[LogEntry]]:
     """Yields in order the runs that have to be read, and the outlines of the others."""

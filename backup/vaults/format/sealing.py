@@ -21,8 +21,6 @@ is no key.
 `cryptography` is imported lazily: every command imports this module, but few open an object.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Finds gaps and overlaps among archived segments, from their names alone."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from itertools import pairwise

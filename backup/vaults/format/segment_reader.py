@@ -4,8 +4,6 @@ A reader works from a listing that may be hours old. By then a small segment may
 merged segment that was not yet verified may be damaged. In both cases other segments hold the same entries.
 """
 
-from __future__ import annotations
-
 import threading
 from bisect import bisect_right
 from collections.abc import Sequence
@@ -36,7 +34,7 @@ class SegmentReader:
         """Returns a segment's entries. Raises the error of its own object if no others hold them."""
         try:
             return read_segment(self._vault, segment)
-        except (NotInVault, UnfitArchive):
+        except NotInVault, UnfitArchive:
             if (found := self.read_elsewhere(segment)) is None:
                 raise
             return found

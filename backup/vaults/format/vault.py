@@ -19,8 +19,6 @@ and use "/":
     deleted/<image>                               base backups that were deleted on purpose
 """
 
-from __future__ import annotations
-
 import json
 import re
 import time
@@ -28,7 +26,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.connection import StoreConnection
@@ -66,7 +64,6 @@ class DamagedLabel(UnfitArchive):
     """vault.json cannot be parsed. The backups in the vault may still be intact."""
 
 
-T = TypeVar("T")
 Options = Mapping[str, Any]
 Label = dict[str, Any]
 """The content of vault.json. It is compared and hashed as a whole, including fields that this version does not know."""
@@ -251,7 +248,7 @@ class Vault:
 
         return self._with_retries(f"read {name}", get)
 
-    def _with_retries(
+    def _with_retries[T](
         self, what: str, request: Callable[[ObjectStore], T], permit: Callable[[], None] = lambda: None
     ) -> T:
         """Runs a request, retrying while the store is unavailable. `permit` is called before each attempt."""
@@ -260,7 +257,7 @@ class Vault:
             permit()
             try:
                 result = self._try(what, request)
-            except (NotInVault, ObjectArchived):
+            except NotInVault, ObjectArchived:
                 raise
             except VaultUnavailable as error:
                 timeouts += classify(error) is Failure.TIMED_OUT
@@ -277,7 +274,7 @@ class Vault:
                 self._connection.note_answer()
                 return result
 
-    def _try(self, what: str, request: Callable[[ObjectStore], T]) -> T:
+    def _try[T](self, what: str, request: Callable[[ObjectStore], T]) -> T:
         """Runs a request once, converting the store's errors to VaultUnavailable."""
         try:
             return self._connection.run(request)

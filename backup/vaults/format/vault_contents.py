@@ -1,7 +1,5 @@
 """Lists the contents of a vault: base backups, archived log segments, marks and holds."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -6,8 +6,6 @@ exist. `writers` has the permits of jobs and tools, and `lease.WriterLease` is t
 Invariant: a vault that has a key accepts only encrypted objects, again except for the label.
 """
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable, Iterable

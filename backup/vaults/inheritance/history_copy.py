@@ -7,8 +7,6 @@ If a predecessor has itself archived into the destination, it may still be using
 newest claim adds to it. Any other cluster merely reports what is missing there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial

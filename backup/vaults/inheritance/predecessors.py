@@ -6,8 +6,6 @@ successor may read those, but a staging server or a replaced cluster must not ch
 Invariant: each write there is preceded by a check that the cluster still holds the vault's newest claim.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path

@@ -13,8 +13,6 @@ the URLs of the real vaults.
 After a real failover, the vaults look just the same. The only difference is that A has stopped writing.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from rewinddb.backup.vaults.format.access import VaultMissing

@@ -5,8 +5,6 @@ has stopped if its archived log ends with its demotion or replacement. Otherwise
 within which a running cluster always writes. Neither test compares the clocks of two machines.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

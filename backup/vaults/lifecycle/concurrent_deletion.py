@@ -4,10 +4,8 @@ A server runs its tasks one at a time, but a command with the vault's URL runs b
 anything was deleted is decided by two listings, since a missing object can cause many different errors.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from rewinddb.backup.vaults.format.segment_ranges import covered_segments
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault
@@ -17,10 +15,8 @@ from rewinddb.model.errors import UnfitArchive
 
 MAX_REPEATS: Final = 4
 
-T = TypeVar("T")
 
-
-def repeat_after_deletions(
+def repeat_after_deletions[T](
     vault: Vault, work: Callable[[], T], has_problems: Callable[[T], object] = lambda result: False
 ) -> T:
     """Returns the result of `work`, which must list the vault itself. A real loss fails the next attempt too."""
@@ -28,7 +24,7 @@ def repeat_after_deletions(
         before = _Listing(vault)
         try:
             result = work()
-        except (NotInVault, UnfitArchive, StillRequired):
+        except NotInVault, UnfitArchive, StillRequired:
             if _Listing(vault).includes(before):
                 raise
         else:

@@ -5,8 +5,6 @@ with the target's key, if it has one. A backup's manifest is copied after its bl
 depends on. Damage in the source is reported, and stops only the copying of what needs the damaged object.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Holds, which exempt base backups from retention. Each hold is one object, so changing it is atomic."""
 
-from __future__ import annotations
-
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import HOLDS, IMAGES
 from rewinddb.backup.vaults.format.writable import WritableVault

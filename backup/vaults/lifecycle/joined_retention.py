@@ -8,8 +8,6 @@ Invariant: the clocks of two clusters are not compared. A predecessor's backups 
 stopped, plus the time for which its successors have run.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final, NamedTuple

@@ -4,8 +4,6 @@ Planning does no I/O. Anything covered by a hold or by any rule of the policy is
 Without a policy, nothing is deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from typing import Any, Final

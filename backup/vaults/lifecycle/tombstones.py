@@ -7,8 +7,6 @@ The record is in the vault, because the job that deletes may be interrupted, or 
 It also orders a deletion and a concurrent hold: each writes its own object and then checks for the other's.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Final

@@ -6,8 +6,6 @@ record none; there, a jump and its reversal are recognized by their similar size
 An ambiguous time is an error that names both candidate entries.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ A successor's log continues its predecessor's after `fork_index`, so that it can
 backup. The result is only for reading: whatever writes or deletes works on one location at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from itertools import dropwhile, pairwise

@@ -3,8 +3,6 @@
 A recovery target after the fork requires the user to name the history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 System tables and `--json` show these structs, so their field names are public. Times are in Unix milliseconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace

@@ -19,8 +19,6 @@ The clocks of two clusters may disagree. They are compared only to warn or to re
 fork, and to assign a target time to one side of a promotion.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property

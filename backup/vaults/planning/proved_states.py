@@ -13,8 +13,6 @@ whether it reads a server or a vault. `replication_gaps` describes the documents
 X is proved, and Y is in a gap. Z is *pending*: the next proof may still cover it.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

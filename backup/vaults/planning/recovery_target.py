@@ -4,8 +4,6 @@ Ambiguous targets are errors: a time without a zone, a local time that a dayligh
 table that was never dropped.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -145,7 +143,7 @@ def _in_zone(time: datetime, name: str) -> datetime:
 
     try:
         zone = UTC if name.upper() in ("UTC", "GMT") else ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise BadSetting(f"There is no time zone {name!r}.", "Use a name such as Europe/Berlin.") from None
     placed = time.replace(tzinfo=zone)
     # The two folds have different offsets both for a time that occurs twice and for one that is skipped. Only a skipped

@@ -12,8 +12,6 @@ late and a server reports its downtime only after it restarts.
 Restores, diffs and version listings report the gaps that affect them. `proved_states` decides what a state may do.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -4,8 +4,6 @@ Invariant: listings, restores, checks, retention and copies all ask this module,
 arithmetic on base backups and segments, and knows nothing of damage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -11,8 +11,6 @@ NEW and OLD are the first eight digits of cluster IDs. The names show the chain 
 `lineage` interprets the listing.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

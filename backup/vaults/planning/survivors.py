@@ -4,8 +4,6 @@ The survivor may have been down, or cut off with entries of its own that were ne
 property, it has an archived entry exactly if it has the same Raft term at that index.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from rewinddb.backup.vaults.format.segment_ranges import outermost
@@ -38,7 +36,7 @@ def find_missed_writes(location: Vault, log: TermEnds) -> int | None:
                 elif index > compared + 1 or (kind == EntryKind.NORMAL and data and _is_write(data)):
                     return shared
                 compared = index
-    except (UnfitArchive, NotInVault, ObjectArchived):
+    except UnfitArchive, NotInVault, ObjectArchived:
         return shared
     return shared if any(one.log_index > max(compared, log[-1][0]) for one in contents.images) else None
 

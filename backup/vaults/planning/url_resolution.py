@@ -8,8 +8,6 @@ After a recovery, a vault holds several clusters (`lineage`), but the user still
 A server's own vaults are never resolved: their rows name exact locations.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

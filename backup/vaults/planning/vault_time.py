@@ -3,8 +3,6 @@
 It uses the timestamp at the end of the log, not the highest one, which may come from a clock that was ahead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import accumulate
@@ -35,7 +33,7 @@ def listing_end_ms(
         return time_ms
     try:
         entries = read_segment(vault, last).entries
-    except (UnfitArchive, NotInVault, ObjectArchived):  # merged meanwhile, or unreadable: use the time in its name
+    except UnfitArchive, NotInVault, ObjectArchived:  # merged meanwhile, or unreadable: use the time in its name
         return last.first_ms
     return next((time_of(data) for _, _, kind, data in reversed(entries) if kind == EntryKind.NORMAL and data), time_ms)
 
@@ -54,7 +52,7 @@ def corrected_times(states: Sequence[BaseState], steps: Iterable[ClockStep]) -> 
     corrections = skewed_ranges(known_steps(states, steps))
     times = [corrected_ms(corrections, state.log_index, state.time_ms) for state in states]
     floors = accumulate((time_ms if time_ms <= times[-1] else 0 for time_ms in times), max)  # or the clock was ahead
-    return list(map(max, times, floors))
+    return list(map(max, times, floors, strict=True))
 
 
 def known_steps(states: Iterable[BaseState], steps: Iterable[ClockStep]) -> list[ClockStep]:

@@ -5,8 +5,6 @@ connections that it opens itself. The driver calls some of these methods too, an
 those hooks compare the code of the calling frame with the driver's.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

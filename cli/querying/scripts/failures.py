@@ -1,7 +1,5 @@
 """Tracks whether a script reads the results of its failed writes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partialmethod

@@ -1,7 +1,5 @@
 """Compiles a script whole, with calls of the runner's hooks in it. A syntax error anywhere means that nothing runs."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from types import CodeType

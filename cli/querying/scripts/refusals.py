@@ -1,7 +1,5 @@
 """How a script is stopped."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import dataclass
 from traceback import walk_stack

@@ -10,8 +10,6 @@
     «row» is None                    identity     refuses a test that would see the term, not its result
 """
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Inspects and rewrites the term trees of the official driver."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import copy
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """The model of a server: everything that was ever written, kept in plain Python values."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 

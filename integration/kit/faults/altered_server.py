@@ -11,8 +11,6 @@ Usage: python -m integration.kit.faults.altered_server MODE serve ...
     killing FILE   sends SIGKILL at a cutover step. FILE names the step and the victim: `server`, `children` or a PID
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -6,8 +6,6 @@ It has no write hooks, no bitwise terms, only RethinkDB's system tables (readabl
 encoding of index functions.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.reql.context.env import Env

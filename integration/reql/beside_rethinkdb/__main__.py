@@ -1,7 +1,5 @@
 """Sends random queries to both servers and prints the responses that differ."""
 
-from __future__ import annotations
-
 import argparse
 import random
 import sys

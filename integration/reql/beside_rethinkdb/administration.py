@@ -4,8 +4,6 @@ A program depends only on its seed, and starts from one database with one table.
 right after a change; errors caused by that are not real differences.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any, Final

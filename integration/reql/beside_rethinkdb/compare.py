@@ -3,8 +3,6 @@
 Responses match if a driver could not distinguish them, apart from UUIDs and the order of grouped rows.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import time

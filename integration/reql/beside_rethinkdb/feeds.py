@@ -4,8 +4,6 @@ Each write waits until both servers have reported the same changes, or until a t
 is ignored, since shards report theirs in parallel.
 """
 
-from __future__ import annotations
-
 import random
 import selectors
 import time

@@ -4,8 +4,6 @@ A query depends only on its seed. Tables are read in key order wherever the orde
 which never changes; writes go to `w`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any, Final

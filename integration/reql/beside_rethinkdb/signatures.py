@@ -3,8 +3,6 @@
 Terms whose result is random, or depends on the order of an unordered table, are omitted.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 Signature = tuple[str, tuple[str, ...], tuple[str, ...]]

@@ -1,7 +1,5 @@
 """A pool of connections to the source, opened before clients are held."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final

@@ -4,8 +4,6 @@ A server that starts with an empty disk answers at the same address and lists no
 about the source, and what is written to it is lost. Every new connection is therefore checked.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import ssl

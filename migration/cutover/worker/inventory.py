@@ -1,7 +1,5 @@
 """What one side of a cutover contains, in a form that can be compared with the other side."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Chooses the shards and replicas of a table that reverse replication creates at the source. Pure."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import Any

@@ -1,9 +1,7 @@
 """The server's requests to the source, and its protocol with the reverse replication worker."""
 
-from __future__ import annotations
-
 from pathlib import Path
-from typing import Any, ClassVar, Generic, TypeVar
+from typing import Any, ClassVar
 
 from msgspec import Struct
 
@@ -13,15 +11,13 @@ from rewinddb.model.documents import Document
 from rewinddb.server.jobs.messages import Command, Event, WorkerRequest
 from rewinddb.wal.log_tail import Known
 
-ResultT = TypeVar("ResultT")
-
 Hooks = dict[str, str | None]
 """Write hooks by table ID at the source: the function in base64, as `get_write_hook` returns it, or None."""
 
 # -- requests to the source, which both workers can run
 
 
-class SourceRequest(Struct, Generic[ResultT], tag=True, frozen=True):
+class SourceRequest[ResultT](Struct, tag=True, frozen=True):
     result_type: ClassVar[Any] = None
 
 

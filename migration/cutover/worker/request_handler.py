@@ -3,8 +3,6 @@
 Requests run in order, so a write block is never removed before the request that sets it has ended.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Callable, Collection

@@ -5,8 +5,6 @@ counts as applied once the source has all of it on disk. Any failure ends the wo
 starts another, which retries the same entry.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor

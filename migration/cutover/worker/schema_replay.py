@@ -5,8 +5,6 @@ crash. A change that cannot be applied raises ToolFailed and is retried by the n
 table or index has been dropped here since.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from copy import deepcopy
 from typing import Any, Final, NamedTuple

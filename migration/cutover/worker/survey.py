@@ -4,8 +4,6 @@ RethinkDB lists a client's address only while one of its queries runs, so `jobs`
 can only be counted.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Mapping
 from contextlib import closing

@@ -5,8 +5,6 @@ each new password to this process in memory. Where that did not happen, the user
 so that the former one does not become valid again, and the comparison before a rollback reports it.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from typing import Final

@@ -4,8 +4,6 @@ RethinkDB has no other lock that also applies to `admin`. A user who may configu
 A table's own hook is never replaced before the caller has recorded it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final
 

@@ -3,8 +3,6 @@
 A URL must not contain a password, because it is displayed and logged.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -5,8 +5,6 @@ object therefore counts as dropped only after a grace period, unless `drops` kno
 described counts as unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import Any, Final
 
@@ -139,7 +137,7 @@ class CatalogReader:
             fields["settings"] = {name: config[name] for name in SETTINGS}
             fields |= {"indexes": indexes, "write_hook": hook_of(config), "chosen": self._selected_as[config["id"]]}
             return msgspec.convert(fields, TableSchema)
-        except (KeyError, TypeError, msgspec.ValidationError):  # not the row of a healthy table
+        except KeyError, TypeError, msgspec.ValidationError:  # not the row of a healthy table
             return None
 
     def _is_selected(self, ref: TableRef) -> bool:

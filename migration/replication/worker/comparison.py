@@ -9,8 +9,6 @@ mismatching row is therefore read again until one of these holds:
 A row that exists on only one side is a difference too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Final

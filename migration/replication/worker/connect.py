@@ -1,7 +1,5 @@
 """Finds a reachable server of a cluster from its URL, password file and CA file."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable

@@ -5,8 +5,6 @@ replica. But RethinkDB lists a table while any server that stores it is connecte
 unlisted table is certainly gone, and the drop can be logged at once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final
 

@@ -3,8 +3,6 @@
 The digest of such a row differs between both sides. The row is then fetched, and found equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final

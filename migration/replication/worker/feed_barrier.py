@@ -11,8 +11,6 @@
 `migration/DESIGN.md` names the functions of RethinkDB on which this relies.
 """
 
-from __future__ import annotations
-
 from typing import Final, Protocol
 
 from rewinddb.model.errors import RewindError

@@ -3,8 +3,6 @@
 The driver would block on each query, so it only logs in and encodes them. One thread uses a channel.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import struct

@@ -4,8 +4,6 @@ A feed ends when its primary replica changes, its connection breaks or the sourc
 that before the next feed is opened, so it knows that changes may be missing.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 A source whose `stats` table cannot be read is assumed to be in use.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ It polls the source's catalog, manages changefeeds, and dispatches the scan and 
 It exits with an error when the source stops responding. The server then starts another, which resynchronizes.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterable

@@ -16,8 +16,6 @@ Invariant: a table is in sync only if every key has been checked since the feed 
 feed needs a new `TableMerge`.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The protocol between the server and the replication worker. Tables are identified by their IDs at the source."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final
 
 from msgspec import Struct, field

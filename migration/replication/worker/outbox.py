@@ -4,11 +4,9 @@ Senders block while too many bytes are unacknowledged. Scanned rows are limited 
 READ_AHEAD_S, so that they do not delay changes for longer.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -33,7 +31,6 @@ MAX_DOCUMENT_BYTES: Final = 16 << 20  # RethinkDB advises against larger ones; a
 
 RowChange = tuple[bytes, bytes | None, bytes | None]
 """A key, the old row and the new row."""
-Item = TypeVar("Item", bound=tuple[bytes | None, ...])
 
 _NULL: Final = msgspec.Raw(b"null")
 _pack: Final = msgspec.msgpack.Encoder().encode
@@ -144,7 +141,9 @@ class EventOutbox:
         self.send(event)
 
 
-def _chunks(items: Iterable[Item], max_bytes: int, max_items: int) -> Iterator[tuple[list[Item], int]]:
+def _chunks[Item: tuple[bytes | None, ...]](
+    items: Iterable[Item], max_bytes: int, max_items: int
+) -> Iterator[tuple[list[Item], int]]:
     """Yields bounded chunks of at least one item, with their sizes."""
     chunk: list[Item] = []
     size = 0

@@ -5,8 +5,6 @@ there are at most MAX_BATCHES_PER_S, scaled down by `LatencyThrottle`. The scan 
 configured rate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Final
 

@@ -5,8 +5,6 @@ length. Estimation starts after two consecutive measured ranges of similar lengt
 the expected number of rows. Any key can end a range, so a bad estimate only costs time.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 from uuid import UUID

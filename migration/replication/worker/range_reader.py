@@ -4,8 +4,6 @@ Rows are read as the initial values of a changefeed. Only those come from the pr
 table's feed; a plain read may be older.
 """
 
-from __future__ import annotations
-
 import queue
 import threading
 import time

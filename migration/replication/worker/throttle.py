@@ -5,8 +5,6 @@ scan is late if it takes MAX_SLOWDOWN times the baseline's 99th percentile. A la
 rate; a timely one raises it by a factor at which it settles with LATE_SHARE of the probes late.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from typing import Final
 

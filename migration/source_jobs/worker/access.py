@@ -4,8 +4,6 @@ The source's URL may lead to another cluster by now, or the proxy may forward to
 identified by the IDs of their databases and servers before anything is written.
 """
 
-from __future__ import annotations
-
 from contextlib import closing, suppress
 from dataclasses import replace
 

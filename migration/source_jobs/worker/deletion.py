@@ -4,8 +4,6 @@ Erasing them only in the replica would not do: applications would still read the
 back. All tables are checked before the first row is deleted.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from rewinddb.dump.driver_client import DriverSession

@@ -4,8 +4,6 @@ Only the server can write to the log, and knows whether a cutover has begun. So 
 worker sends an event that describes the step, and waits for `Proceed`.
 """
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ A first pass over the replica's log finds the keys of those rows. A second colle
 present, and the journal records of earlier undos.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator
 from pathlib import Path

@@ -4,8 +4,6 @@ A restore rebuilds the tables as of the recovery target in a scratch directory, 
 sends the result to the server for approval, and then writes only the rows that differ.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 

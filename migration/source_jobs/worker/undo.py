@@ -8,8 +8,6 @@ A write is never repeated blindly. If its outcome is unknown, the worker fails, 
 the log (`undo_journal`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from itertools import count

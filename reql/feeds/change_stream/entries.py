@@ -3,8 +3,6 @@
 Invariant: a stream that is not being read holds about READ_BYTES of the log at most, however large its entry is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final

@@ -9,8 +9,6 @@ Rows come from two sources. `replay` reads them from the log. `copy` reads them 
 rows before the stream knew them: all tables after a `reset`, and those that were moved into the database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The open change streams of a server. A timer polls the applied index for them, so that writes do nothing extra."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NamedTuple, Protocol
@@ -120,6 +118,6 @@ class StreamRegistry:
                         return None
                     time_ms = batch.time_ms
                     table_ids |= written_tables(batch.effects)
-        except (RewindError, OSError):  # each stream meets the same error, and reports it
+        except RewindError, OSError:  # each stream meets the same error, and reports it
             return None
         return WrittenTables(after, time_ms, table_ids)

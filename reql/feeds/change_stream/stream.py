@@ -4,8 +4,6 @@ A stream runs in passes. Each reads the log up to the entry that was applied at 
 next one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -4,8 +4,6 @@ A position is `<changefeed position>/<digest of the database><digest of its tabl
 tables by ID, so a resumed stream derives their earlier names, and the digest verifies the result.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from contextlib import suppress

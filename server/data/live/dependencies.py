@@ -1,10 +1,8 @@
 """Finds the live queries that a change of a row concerns, at a cost that does not grow with the other queries."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Iterable
 from enum import Enum
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from rewinddb.model.index_function import Decode
 from rewinddb.model.key_splits import Range
@@ -15,8 +13,6 @@ from rewinddb.reql.planner.conditions import FieldPath
 from rewinddb.reql.planner.key_sets import Equalities
 from rewinddb.server.data.attempt import Conflict
 from rewinddb.server.data.overlay import PRIMARY, EntriesOf
-
-_Q = TypeVar("_Q", bound=Hashable)
 
 
 class Whole(int, Enum):
@@ -53,7 +49,7 @@ Dependency = bytes | EntryRange | Whole
 """What was read of a table: the row with a primary key, a range of the entries of an index, or more."""
 
 
-class TableDependencies(Generic[_Q]):
+class TableDependencies[Q: Hashable]:
     """The queries that depend on one table, by what they have read.
 
     A change removes the dependencies that it matches, so further writes cost nothing until their queries have run.
@@ -61,11 +57,11 @@ class TableDependencies(Generic[_Q]):
 
     def __init__(self, entries_of: EntriesOf) -> None:
         self._entries_of = entries_of
-        self._queries: dict[Dependency, set[_Q]] = {}
+        self._queries: dict[Dependency, set[Q]] = {}
         self._ranges: dict[tuple[FieldPath, ...], dict[bytes, dict[int, RangeSet]]] = {}  # by `Values` and index ID
         self._decode: Decode | None = None  # of the fields in `_ranges`
 
-    def add(self, query: _Q, dependencies: Iterable[Dependency]) -> None:
+    def add(self, query: Q, dependencies: Iterable[Dependency]) -> None:
         known = self._queries
         for dependency in dependencies:
             if dependency in known:
@@ -81,14 +77,14 @@ class TableDependencies(Generic[_Q]):
                     by_index[index_id] = RangeSet()
                 by_index[index_id].add(keys)
 
-    def discard(self, query: _Q, dependencies: Iterable[Dependency]) -> None:
+    def discard(self, query: Q, dependencies: Iterable[Dependency]) -> None:
         for dependency in dependencies:
             if (queries := self._queries.get(dependency)) is not None:
                 queries.discard(query)
                 if not queries:
                     self._remove(dependency)
 
-    def take_concerned(self, change: RowChange) -> list[_Q]:
+    def take_concerned(self, change: RowChange) -> list[Q]:
         """Returns the queries that have read the old row, or would have read the new one."""
         matches: list[Dependency] = [change.key, Whole.ROWS]
         if change.old is None or change.new is None:
@@ -124,7 +120,7 @@ class TableDependencies(Generic[_Q]):
         except Conflict:  # the index was dropped, which makes all queries of the table stale
             return []
 
-    def _remove(self, dependency: Dependency) -> set[_Q]:
+    def _remove(self, dependency: Dependency) -> set[Q]:
         if isinstance(dependency, EntryRange):
             index_id, keys, (paths, encoded) = dependency
             by_values = self._ranges[paths]

@@ -1,7 +1,5 @@
 """The state of one live query, which all subscribers of one user share, and the accounting of its memory."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass
 from math import inf

@@ -1,7 +1,5 @@
 """The `Data` of a live query's run: one applied state, which records what is read of it."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """The live queries of a server: shares them among subscribers, notices when they are stale, and publishes results."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

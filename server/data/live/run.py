@@ -1,10 +1,8 @@
 """One evaluation of a live query. It has a fiber of its own, so it does not depend on any subscriber."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.errors import ReqlResourceLimitError
@@ -24,8 +22,6 @@ from rewinddb.server.data.ports import LiveRows
 
 MAX_CHANGE_BYTES: Final = 1 << 20  # of the writes that are kept while a query runs
 CHANGE_BYTES: Final = 500  # for each of them, in addition to its rows
-
-_T = TypeVar("_T")
 
 
 class LiveRun:
@@ -84,7 +80,7 @@ class LiveRun:
         self.data.begin()
         try:
             text, rows = with_pause(self.maybe_yield, query.read.evaluate, env, self._limits.result_bytes)
-        except (Exception, QueryAborted):
+        except Exception, QueryAborted:
             call.note_failure(env.rows_read, env.index_used)
             call.record_error()
             raise
@@ -120,7 +116,7 @@ class LiveRun:
     def maybe_yield(self) -> bool | None:
         return self._suspend(self._pool.maybe_yield) if self.run_s() >= SLICE_S else None
 
-    def _suspend(self, switch: Callable[[], _T]) -> _T:
+    def _suspend[T](self, switch: Callable[[], T]) -> T:
         self.cost_s += self._cpu_s() - self._resumed_s
         try:
             self._check_time()

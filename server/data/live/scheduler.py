@@ -4,8 +4,6 @@ Short and long queries have separate queues. Each runs one query at a time, with
 users in turn.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from math import inf

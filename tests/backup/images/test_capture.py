@@ -1,7 +1,5 @@
 """A base backup and the log restore every point in time, row for row."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 

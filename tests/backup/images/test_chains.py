@@ -1,7 +1,5 @@
 """Retention, deletion, holds, copies, verification and consolidation of chains, with a crash at every step."""
 
-from __future__ import annotations
-
 import random
 from contextlib import closing, suppress
 from dataclasses import replace

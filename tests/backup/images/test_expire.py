@@ -114,7 +114,7 @@ def test_recovery_window_stays_restorable(drawn, policy, first_slice):
     for index in range(begin, 401, 7):
         try:
             plan_restore(taken, segments, StopPoint(index=index))
-        except (LogGap, LogEndsEarly, NoBaseImage):
+        except LogGap, LogEndsEarly, NoBaseImage:
             continue
         plan_restore(stay, log, StopPoint(index=index))
 
@@ -173,7 +173,7 @@ def test_interrupted_deletion_leaves_complete_images_and_is_finished_later(tmp_p
         late_ms = 1 << 60
         try:
             expire(vault, RetentionPolicy(keep_images=2), late_ms)
-        except (Killed, VaultUnavailable):
+        except Killed, VaultUnavailable:
             assert verify(OfflineVault(url), "files", nothing).problems == []
             continue
         break

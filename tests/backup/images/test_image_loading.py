@@ -1,7 +1,5 @@
 """Loading with threads or processes gives the same rows, and both reject inconsistent backups."""
 
-from __future__ import annotations
-
 import random
 import threading
 from dataclasses import replace

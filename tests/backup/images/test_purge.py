@@ -1,7 +1,5 @@
 """Purging a vault leaves one full backup and the log after it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from contextlib import closing

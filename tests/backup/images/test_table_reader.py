@@ -1,7 +1,5 @@
 """The layers of a table read as the dictionary that results from applying them in order."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import pairwise

@@ -4,8 +4,6 @@ Only the network and log replication are faked. Real Raft cores elect the leader
 through the real `Cluster`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path

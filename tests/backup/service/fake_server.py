@@ -3,8 +3,6 @@
 Only processes are faked: workers run the same handlers in threads, and exchange the same JSON.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """The system table `writes`: contents, filters and permissions."""
 
-from __future__ import annotations
-
 from unittest.mock import ANY
 
 import pytest

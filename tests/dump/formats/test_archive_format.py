@@ -1,7 +1,5 @@
 """The .info files of all RethinkDB versions, member paths, and the contents and manifest members."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

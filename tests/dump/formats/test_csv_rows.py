@@ -1,7 +1,5 @@
 """CSV export and import: round trips, real-world variants, and malformed files."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """Unsupported files are rejected with their actual type."""
 
-from __future__ import annotations
-
 import bz2
 import gzip
 import io

@@ -1,7 +1,5 @@
 """Splitting JSON files into rows, for any layout and chunking. Only valid objects are returned."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from io import BytesIO

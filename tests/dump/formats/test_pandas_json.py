@@ -1,7 +1,5 @@
 """A pandas table that was written as one object is rejected."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

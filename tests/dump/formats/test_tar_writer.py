@@ -70,7 +70,7 @@ def read_here(data: bytes) -> list[tuple[str, bytes]]:
 
 
 def read_by_python(data: bytes) -> list[tuple[str, bytes]]:
-    """As RethinkDB's restore does; Python 3.11 lacks zstd, so that is decompressed first."""
+    """As RethinkDB's restore does; `tarfile` reads only one zstd frame of a stream, so that is decompressed first."""
     if data.startswith(b"\x28\xb5\x2f\xfd"):
         data = zstandard.ZstdDecompressor().stream_reader(io.BytesIO(data), read_across_frames=True).read()
     with tarfile.open(fileobj=io.BytesIO(data), mode="r|*") as tar:

@@ -1,7 +1,5 @@
 """Decoding users' files: byte order marks, named encodings, and mismatches."""
 
-from __future__ import annotations
-
 import codecs
 import io
 

@@ -1,7 +1,5 @@
 """Function blobs: round trips, the exact bytes of RethinkDB 2.4, older versions, hostile input."""
 
-from __future__ import annotations
-
 import base64
 import json
 from typing import Any

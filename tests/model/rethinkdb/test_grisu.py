@@ -1,7 +1,5 @@
 """The optimized Grisu2 gives the same digits as the reference implementation."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st

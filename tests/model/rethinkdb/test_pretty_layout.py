@@ -1,7 +1,5 @@
 """The layout algorithm, on the examples from RethinkDB's tests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.model.rethinkdb.pretty_layout import DOT, SPACE, Nest, joined, lay_out

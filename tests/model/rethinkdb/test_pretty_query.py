@@ -1,7 +1,5 @@
 """Pretty-printing stored functions, against RethinkDB's recorded output."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

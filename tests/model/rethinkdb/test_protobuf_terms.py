@@ -1,7 +1,5 @@
 """Index functions in the protocol buffer format of RethinkDB 1.16 to 2.1."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -1,7 +1,5 @@
 """JSON parsing, with the error messages of RethinkDB's parser."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

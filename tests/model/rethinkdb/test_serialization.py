@@ -1,7 +1,5 @@
 """RethinkDB's binary serialization: round trips, and rejection of malformed input."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

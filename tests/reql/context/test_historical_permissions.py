@@ -1,7 +1,5 @@
 """Permissions on historical data, for tables that exist or were dropped, renamed, replaced or restored."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

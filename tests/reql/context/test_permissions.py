@@ -1,7 +1,5 @@
 """The permission rules, and the permission that each term requires."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`profile` reports a query's tasks without changing its result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """`array_limit` applies to every array that a query creates, including those in write results."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Cases found by drivers' test suites: error order, arguments from `r.args`, and long chains."""
 
-from __future__ import annotations
-
 import json
 import sys
 from functools import reduce

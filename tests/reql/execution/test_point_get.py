@@ -1,7 +1,5 @@
 """The point get fast path matches the general path or falls back; it never raises or waits."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

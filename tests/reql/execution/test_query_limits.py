@@ -1,7 +1,5 @@
 """Resource limits: compile time is linear in the number of terms, and value sizes are bounded."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 
@@ -180,7 +178,7 @@ def test_index_function_over_the_step_limit_skips_its_row() -> None:
     assert index_values(function, multi=False, row={"n": 1000}) == [1000]
 
 
-CALLS = 700 if sys.version_info[:2] == (3, 12) else 2000  # 3.12 parses fewer levels
+CALLS = 2000
 CHAINS = {
     "add": ("1", "[24,[", ",1]]"),
     "merge": ("{}", "[35,[", ',{"a":1}]]'),

@@ -1,7 +1,5 @@
 """Random expressions never raise an internal error, and match the reference evaluator."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """Validation of `run` options, whether or not the query uses them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

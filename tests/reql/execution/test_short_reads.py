@@ -1,7 +1,5 @@
 """Short reads without a fiber match the general path, or fall back to it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Rewriting a row with an equal value in another representation is not a change, and no feed reports it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

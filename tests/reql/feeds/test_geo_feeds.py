@@ -1,7 +1,5 @@
 """A changefeed on get_intersecting reports rows that enter and leave the geometry."""
 
-from __future__ import annotations
-
 import orjson
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """The feed hub delivers each change once and in order, with bounded queues."""
 
-from __future__ import annotations
-
 from itertools import product
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Feeds on ranges that contain a row several times, and feeds on `order_by(...).limit(n)`."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A resumed changefeed misses no change and repeats none (rethinkdb#3471)."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Routing delivers the same changes as a feed that receives all of its table, and wakes no feeds of other keys."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import orjson

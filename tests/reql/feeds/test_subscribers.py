@@ -1,7 +1,5 @@
 """Changefeeds through the real evaluator and connections, over a fake transport."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

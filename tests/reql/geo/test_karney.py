@@ -1,7 +1,5 @@
 """Geodesics compared with GeographicLib, which rounds differently, and with RethinkDB's exact results."""
 
-from __future__ import annotations
-
 import pytest
 from geographiclib.geodesic import Geodesic
 from hypothesis import example, given

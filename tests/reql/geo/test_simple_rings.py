@@ -1,7 +1,5 @@
 """Simple rings either agree with S2 or defer to it."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

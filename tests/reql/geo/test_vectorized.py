@@ -1,7 +1,5 @@
 """Vectorized distances are bit-identical to the scalar ones."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Decoding only the fields that a query reads never changes its result."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 from hypothesis import given

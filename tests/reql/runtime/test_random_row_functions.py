@@ -1,7 +1,5 @@
 """Generated code for random row functions matches the closures, including errors and backtraces."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Generated row code matches the closures for every kind of row, including errors."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

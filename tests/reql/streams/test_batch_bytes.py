@@ -1,7 +1,5 @@
 """Responses and the chunks behind them are bounded by bytes, whatever the size of the rows."""
 
-from __future__ import annotations
-
 import orjson
 import pytest
 from hypothesis import given

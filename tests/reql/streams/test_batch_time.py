@@ -1,7 +1,5 @@
 """A response batch ends at its time limit, even if single rows are slow."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A limit is pushed down to the row source, and never changes the result."""
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

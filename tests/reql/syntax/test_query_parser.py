@@ -1,7 +1,5 @@
 """Parsing a large query in chunks gives the same result as parsing it whole."""
 
-from __future__ import annotations
-
 import json
 
 import orjson

@@ -1,7 +1,5 @@
 """The run option `tags`: its limits, and that it stays out of the compiled shapes."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Query texts show names but never data."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """Queries that differ only in literals are compiled once, and each gets its own result."""
 
-from __future__ import annotations
-
 from functools import reduce
 
 import pytest

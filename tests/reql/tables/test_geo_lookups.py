@@ -1,7 +1,5 @@
 """get_intersecting and get_nearest: an index lookup returns the same rows as a scan."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

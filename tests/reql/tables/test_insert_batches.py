@@ -1,7 +1,5 @@
 """A batch insert treats each document as an individual insert would."""
 
-from __future__ import annotations
-
 from math import inf
 from random import Random
 from typing import Any, Final

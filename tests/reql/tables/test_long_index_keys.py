@@ -1,7 +1,5 @@
 """Strings of any length can be indexed with correct results, while the engine stores only short keys."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The single-row write fast path matches the general path, which a no-op optarg selects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import orjson

@@ -1,7 +1,5 @@
 """The cache of compiled write hooks."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

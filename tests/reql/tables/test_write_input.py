@@ -1,7 +1,5 @@
 """A write query does not read its own writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

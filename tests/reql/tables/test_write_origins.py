@@ -1,7 +1,5 @@
 """Every write path records its user and query in the log: inline, batched, `for_each` and soft writes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """count, sum, avg, min, max, reduce, fold."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

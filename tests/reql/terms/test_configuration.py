@@ -1,7 +1,5 @@
 """config, status, reconfigure, rebalance, wait and grant."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

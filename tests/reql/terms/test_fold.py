@@ -1,7 +1,5 @@
 """`fold` decodes only the fields that it reads, with the same results and errors as on whole rows."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """`group` and `ungroup`, and terms applied to grouped data."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """`r.http` with a fake HTTP client: requests, response parsing, paging and errors."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """`r.js` with the real engine in this process: value conversion, functions and errors."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """inner_join, outer_join, eq_join, union."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Validation of shard and replica layouts against a list of servers."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Arithmetic, bitwise and comparison terms, compared with RethinkDB 2.4.4."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

@@ -1,7 +1,5 @@
 """Object terms on objects and sequences, compared with RethinkDB 2.4.4."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """`projector` and `unprojector` match `project` and `unproject`."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """random, sample and uuid."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

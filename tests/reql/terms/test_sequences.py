@@ -1,7 +1,5 @@
 """map, concat_map, filter, zip, range."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

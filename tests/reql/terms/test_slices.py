@@ -1,7 +1,5 @@
 """nth, slice, limit, skip, is_empty, contains and offsets_of."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -1,7 +1,5 @@
 """Time terms, compared with RethinkDB 2.4.4. Calendar arithmetic is tested in tests/model."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """type_of, coerce_to, info and binary, compared with RethinkDB 2.4.4."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

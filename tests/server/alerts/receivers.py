@@ -1,7 +1,5 @@
 """A web server and a mail server on 127.0.0.1 that receive alerts."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import threading

@@ -1,7 +1,5 @@
 """Converts member documents to the servers that system tables show."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The `r.http` client against a local web server."""
 
-from __future__ import annotations
-
 import json
 import socket
 import threading

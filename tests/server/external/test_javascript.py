@@ -1,7 +1,5 @@
 """The pool of JavaScript worker processes."""
 
-from __future__ import annotations
-
 from threading import Event
 
 import pytest

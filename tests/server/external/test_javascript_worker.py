@@ -1,7 +1,5 @@
 """The JavaScript worker's wire protocol."""
 
-from __future__ import annotations
-
 import json
 import socket
 import subprocess

@@ -3,11 +3,11 @@
 import asyncio
 import gc
 import os
-import select
 import signal
 import sys
 import time
 import weakref
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any
 
@@ -139,16 +139,15 @@ async def test_kill_and_stop_end_the_process(workers, request_type, monkeypatch)
     await failure_of(workers.start(request_type()))
 
 
-@needs_linux("pidfd_open")
 @pytest_twisted.ensureDeferred
 async def test_worker_that_has_finished_unnoticed_does_not_count_as_stalled(workers, request_type):
     def finish_and_check(event):
         """Blocks the event loop until the worker has exited."""
         [process] = [child for child in psutil.Process(event.parent).children() if child not in earlier]
-        handle = os.pidfd_open(process.pid)
         worker.send(Resume(7))
-        select.select([handle], [], [])
-        os.close(handle)
+        with suppress(psutil.NoSuchProcess):
+            while process.status() != psutil.STATUS_ZOMBIE:
+                os.sched_yield()
         kill_stalled([worker], workers.seconds() + 3600, 600)
 
     earlier = psutil.Process().children()

@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Generic, Never
+from typing import Never
 
 import msgspec
 import pytest
@@ -11,7 +11,6 @@ import pytest
 from rewinddb.server.jobs.messages import (
     Command,
     Progress,
-    ResultT,
     SimpleRequest,
     WorkerRequest,
     encode_line,
@@ -26,7 +25,7 @@ class Taken(Command, tag="taken", frozen=True):
     count: int
 
 
-class WithPath(WorkerRequest[ResultT, Progress, Taken], Generic[ResultT], frozen=True, kw_only=True):
+class WithPath[ResultT](WorkerRequest[ResultT, Progress, Taken], frozen=True, kw_only=True):
     path: Path
 
 

@@ -1,7 +1,5 @@
 """The audit log has exactly one line for each catalog change by a user, and no secrets."""
 
-from __future__ import annotations
-
 import json
 import logging
 from pathlib import Path

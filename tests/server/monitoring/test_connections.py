@@ -1,7 +1,5 @@
 """The system table `connections`."""
 
-from __future__ import annotations
-
 import pytest
 from rethinkdb import r
 

@@ -1,7 +1,5 @@
 """The system table `jobs`."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests for the statistics of other members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Per-second rates, and the attribution of disk I/O to tables."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The system table `logs`, and the issue for a log that cannot be written."""
 
-from __future__ import annotations
-
 import io
 import logging
 from collections.abc import Iterator

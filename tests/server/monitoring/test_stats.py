@@ -3,8 +3,6 @@
 Each reads system tables in its own way, and fails if a field is missing or has another type.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from typing import Any

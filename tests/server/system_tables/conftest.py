@@ -1,7 +1,5 @@
 """Fixtures for tests of system tables."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Behaviour common to all system tables: lookup, reads, writes and changefeeds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise

@@ -3,8 +3,6 @@
 Add every new kind of write to WRITES.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes to db_config, table_config, server_config and cluster_config, with RethinkDB's error messages."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

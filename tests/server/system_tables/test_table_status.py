@@ -1,7 +1,5 @@
 """RethinkDB's system tables on a cluster of three, with one unreachable member and one learner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The system tables users, user_credentials and permissions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import pairwise
 from types import SimpleNamespace

@@ -23,8 +23,8 @@ class Holder:
     """
 
     name: str
-    rows: dict[int, "Row"] = field(default_factory=dict)
-    upstream: dict[int, set["Holder"]] = field(default_factory=lambda: {key: set() for key in KEYS})
+    rows: dict[int, Row] = field(default_factory=dict)
+    upstream: dict[int, set[Holder]] = field(default_factory=lambda: {key: set() for key in KEYS})
     is_dropped: bool = False
 
     def __repr__(self):

@@ -22,7 +22,7 @@ class Backup:
 
     image: str
     snapshot: Snapshot
-    parent: "Backup | None" = None
+    parent: Backup | None = None
     has_job: bool = True
 
     @property

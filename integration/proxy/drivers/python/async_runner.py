@@ -1,7 +1,5 @@
 """Runs the scenario with an asynchronous driver. The event loops differ only in a few calls."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 

@@ -4,8 +4,6 @@ The scenario is a generator that is independent of any loop. It yields steps (`Q
 `PartialRead`, `Reconnect`); a runner for each loop performs them and sends back the result or throws the error.
 """
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Generator
 from dataclasses import dataclass, field
@@ -55,7 +53,7 @@ class Reconnect:
 
 
 Step = Query | Concurrent | Changefeed | PartialRead | Reconnect
-Scenario = Generator[Step, Any, None]
+Scenario = Generator[Step, Any]
 
 
 def full_scenario() -> Scenario:

@@ -1,7 +1,5 @@
 """Incremental base backups equal the model, cost as much as the change, and never build on a doubtful parent."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 

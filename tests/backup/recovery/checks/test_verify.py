@@ -207,7 +207,7 @@ def test_image_is_complete_or_not_listed(tmp_path, history, kind):
         try:
             with CheckpointReader(offset) as image:
                 capture(image, vault, order, nothing)
-        except (Killed, RewindError):
+        except Killed, RewindError:
             failures += 1
             listed = [image.image for image in list_contents(OfflineVault(url)).images]
             is_killed = kind.startswith("kill")  # no process was left to clean up

@@ -1,7 +1,5 @@
 """The reports of verifications, drills and synthetic backups of a small vault."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

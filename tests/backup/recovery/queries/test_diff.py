@@ -1,7 +1,5 @@
 """Diffs between two recovery targets, checked against a model."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Detection of queries that changed or deleted many rows."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rewinddb.backup.recovery.queries import largest_groups, write_groups

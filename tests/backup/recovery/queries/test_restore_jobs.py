@@ -1,7 +1,5 @@
 """The worker jobs for restores, document history and diffs."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Reading the histories of the rows that an undo targets."""
 
-from __future__ import annotations
-
 import random
 import sys
 from itertools import product

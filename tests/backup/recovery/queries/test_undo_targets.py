@@ -1,7 +1,5 @@
 """Finding the writes that an undo targets."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

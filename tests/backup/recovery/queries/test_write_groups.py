@@ -1,7 +1,5 @@
 """For any filter, undoing a group's query ID targets exactly the writes that the group counts."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """Listing writes by query, filtered by origin, time, table and key."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A random history of concurrent queries, and random questions about who wrote what in it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Recovery from a vault with an erasure list, against a model of every state."""
 
-from __future__ import annotations
-
 import os
 import random
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Document history, lookups by key, and history spans."""
 
-from __future__ import annotations
-
 import random
 from pathlib import Path
 from typing import Any

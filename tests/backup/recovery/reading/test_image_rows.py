@@ -1,7 +1,5 @@
 """Rows of base backups and checkpoints, and how much is read to get them."""
 
-from __future__ import annotations
-
 import stat
 from pathlib import Path
 

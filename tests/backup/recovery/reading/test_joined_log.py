@@ -1,7 +1,5 @@
 """Joining a vault's log with the local log, without mixing diverged histories."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable
 from contextlib import nullcontext

@@ -1,7 +1,5 @@
 """Readers of the past give the same answers with any state of the key filters as without them."""
 
-from __future__ import annotations
-
 import json
 import random
 import shutil

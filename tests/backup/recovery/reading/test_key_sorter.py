@@ -1,7 +1,5 @@
 """The external sort of row writes."""
 
-from __future__ import annotations
-
 import mmap
 import random
 from pathlib import Path

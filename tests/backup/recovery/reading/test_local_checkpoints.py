@@ -1,7 +1,5 @@
 """Recovery from local checkpoints and the WAL, checked against a model."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,7 +1,5 @@
 """The local WAL and checkpoints as a recovery source."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

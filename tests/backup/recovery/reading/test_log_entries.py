@@ -1,7 +1,5 @@
 """Reading a plan's entries from a vault: in order, once each, and up to the target."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from pathlib import Path

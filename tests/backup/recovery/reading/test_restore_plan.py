@@ -1,7 +1,5 @@
 """Plan descriptions, and the workarounds suggested for damage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The reader of row versions, checked against the states of a scripted history."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """Memory of the jobs on the past, whose large collections move to disk."""
 
-from __future__ import annotations
-
 import sys
 import tracemalloc
 from pathlib import Path

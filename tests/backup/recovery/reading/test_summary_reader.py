@@ -1,7 +1,5 @@
 """Query summaries change no answer, whatever their state, and spare a reader the ordinary entries."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from pathlib import Path

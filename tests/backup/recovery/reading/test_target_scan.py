@@ -1,7 +1,5 @@
 """The log scan up to a recovery target, and table selection."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from pathlib import Path
 

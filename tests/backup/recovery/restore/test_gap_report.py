@@ -1,7 +1,5 @@
 """Replication gaps at a recovery target, which the log may record only later."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

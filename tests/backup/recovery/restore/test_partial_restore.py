@@ -1,7 +1,5 @@
 """Restores from partial backups."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Rebuilding selected tables at a recovery target."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from pathlib import Path

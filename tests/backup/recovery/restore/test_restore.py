@@ -1,7 +1,5 @@
 """Invariant 6: a restore to any log index matches the model, row for row."""
 
-from __future__ import annotations
-
 import random
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Restores under vault faults and clock steps."""
 
-from __future__ import annotations
-
 import random
 import shutil
 from collections.abc import Callable
@@ -53,7 +51,7 @@ def failures(url: str, kind: str, restore: Callable[[Vault], None], folder: Path
 
         try:
             restore(make_faulty(OfflineVault(url), noted))
-        except (RewindError, Killed):
+        except RewindError, Killed:
             assert not folder.exists()
             failed += 1
             continue

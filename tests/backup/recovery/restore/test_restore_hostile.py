@@ -3,8 +3,6 @@
 Each must fail with a RewindError, in bounded time and memory, and leave nothing behind.
 """
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Chunks of rows for a restore into a running server, and their transfer."""
 
-from __future__ import annotations
-
 import random
 import stat
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A server's storage, log and checkpoints on a real disk, with fake clocks and fake free space."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from pathlib import Path

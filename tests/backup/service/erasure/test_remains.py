@@ -1,7 +1,5 @@
 """Until when a vault keeps the bytes of erased rows."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the table `erasures` stores, and when it refuses a job."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rethinkdb import r

@@ -1,7 +1,5 @@
 """Validation of restore requests, and the names of restored tables."""
 
-from __future__ import annotations
-
 import pytest
 
 from rewinddb.backup.recovery.reading.target_scan import PastTable

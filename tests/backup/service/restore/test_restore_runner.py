@@ -1,7 +1,5 @@
 """The restore job: compaction pauses, source fallback, progress and cleanup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path

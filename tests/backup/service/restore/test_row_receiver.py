@@ -1,7 +1,5 @@
 """Receiving chunks from a worker: in order, once each, and its error after them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Writing restored tables: atomic visibility, cleanup after failures, and permissions."""
 
-from __future__ import annotations
-
 from itertools import count
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The catalog that a time-travel query sees."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -161,7 +161,7 @@ def test_any_single_fault_is_recovered_from(url, log, kind):
                 shipper.begin(is_known=False, start_after=0, known=log.known)
                 ship_all(shipper, log)
                 break
-            except (VaultUnavailable, UnfitArchive):
+            except VaultUnavailable, UnfitArchive:
                 assert shipped_entries(OfflineVault(place)) >= shipper.shipped_index
         assert shipper.shipped_index == shipped_entries(OfflineVault(place)) == 20
 
@@ -523,7 +523,7 @@ def test_merging_leaves_a_contiguous_chain_at_every_step(url, kind):
         for _ in range(4):
             try:
                 shipper.merge()
-            except (Killed, VaultUnavailable):
+            except Killed, VaultUnavailable:
                 shipper = begun(OfflineVault(place), log, time=time)
             time.s += REMOVAL_DELAY_S
             assert shipped_entries(OfflineVault(place)) == MIN_MERGE_SEGMENTS + 5

@@ -1,7 +1,5 @@
 """The targets that a vault lists as restorable are exactly those that can be planned."""
 
-from __future__ import annotations
-
 import random
 import re
 from dataclasses import replace

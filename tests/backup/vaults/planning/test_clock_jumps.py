@@ -1,7 +1,5 @@
 """Resolving a time to a log entry when the clock has jumped."""
 
-from __future__ import annotations
-
 from dataclasses import asdict, replace
 
 import pytest

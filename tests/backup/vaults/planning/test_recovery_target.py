@@ -1,7 +1,5 @@
 """Parsing recovery targets, and finding drops in the log."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone

@@ -1,7 +1,5 @@
 """Requests to the source during a cutover: survey, inventory and write block."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from queue import SimpleQueue
 from typing import Any

@@ -1,7 +1,5 @@
 """The reverse replication worker applies the log to the source, and can repeat entries after a crash."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from itertools import count

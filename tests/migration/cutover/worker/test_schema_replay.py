@@ -1,7 +1,5 @@
 """Every catalog change is applied to the source idempotently, or raises an error."""
 
-from __future__ import annotations
-
 from copy import deepcopy
 
 import pytest

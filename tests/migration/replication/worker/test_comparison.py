@@ -1,7 +1,5 @@
 """A comparison reports every row that differs, and none whose change is still in flight."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """The merge of scan and feed, against a simulated source with concurrent writes, delays and broken feeds."""
 
-from __future__ import annotations
-
 import random
 
 import pytest
