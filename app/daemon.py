@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 import threading
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -288,13 +289,12 @@ class Daemon:
         """Forces an exit after `seconds`, because a thread blocked on a failed disk could hang the process forever."""
 
         def end() -> None:
+            time.sleep(seconds)  # in some builds of Python, a step of the system clock would end a `Timer` early
             log.critical("the server did not exit within %.0f s: a disk may be unresponsive", seconds)
             log_output.shut_down()
             os._exit(1)
 
-        timer = threading.Timer(seconds, end)
-        timer.daemon = True
-        timer.start()
+        threading.Thread(target=end, daemon=True).start()
 
     def _stop_reactor(self) -> None:
         if self._reactor.running:
