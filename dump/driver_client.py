@@ -21,10 +21,9 @@ from typing import Any
 
 import msgspec
 import orjson
-from rethinkdb import RethinkDB
+from rethinkdb import RethinkDB, net
 from rethinkdb.ast import ReQLEncoder
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError, ReqlError, ReqlPermissionError, ReqlTimeoutError
-from rethinkdb.net import SocketWrapper
 from rethinkdb.ql2_pb2 import VersionDummy
 
 from rewinddb.dump.invalid_text import InvalidText
@@ -32,10 +31,13 @@ from rewinddb.model.errors import ToolFailed
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.operating_system.keepalive import enable_keepalive
+from rewinddb.operating_system.tls_client import client_context
 
 log = logging.getLogger("rewinddb.dump")
 r = RethinkDB()
 logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
+# The TLS handshake verifies the host. The driver then does so again, with code that knows no IP addresses.
+net.match_hostname = lambda certificate, hostname: None
 RAW_FORMATS = {"time_format": "raw", "binary_format": "raw"}
 MAX_ATTEMPTS = 5
 RECONNECT_TIMEOUT_S = 30.0
@@ -129,7 +131,7 @@ class ConnectionParams:
         """
         try:
             with socket.create_connection((self.host, self.port), HANDSHAKE_PROBE_TIMEOUT_S) as plain:
-                context = ssl.create_default_context(cafile=self.tls_cert) if self.tls_cert else None
+                context = client_context(self.tls_cert) if self.tls_cert else None
                 try:
                     with context.wrap_socket(plain, server_hostname=self.host) if context else plain as stream:
                         stream.sendall(HANDSHAKE_PROBE)
@@ -144,7 +146,7 @@ class ConnectionParams:
 
 def _has_certificates(file: str) -> bool:
     try:
-        ssl.create_default_context(cafile=file)
+        client_context(file)
     except OSError:
         return False
     return True
@@ -271,7 +273,7 @@ def _passing_invalid_text(connection: Any) -> Iterator[None]:
     is_reading = True
 
     def receive(length: int, deadline: float | None) -> Any:
-        data = SocketWrapper.recvall(instance._socket, length, deadline)
+        data = net.SocketWrapper.recvall(instance._socket, length, deadline)
         if (header := instance._header_in_progress) is None:
             return data
         cursor = instance._cursor_cache.get(int.from_bytes(header[:8], "little"))

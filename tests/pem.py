@@ -38,8 +38,9 @@ def authority(folder, name="ca"):
     return make(folder, name)
 
 
-def signed(folder, ca_file, ca_key_file, name, usages=()):
-    """Writes a CA-signed certificate for 127.0.0.1, and its key."""
+def signed(folder, ca_file, ca_key_file, name, usages=(), hosts=("127.0.0.1",)):
+    """Writes a CA-signed certificate for 127.0.0.1, and its key. The Python driver needs the address in `hosts` too."""
+    names = [x509.IPAddress(ipaddress.ip_address("127.0.0.1")), *map(x509.DNSName, hosts)]
     ca = x509.load_pem_x509_certificate(ca_file.read_bytes())
     ca_key = serialization.load_pem_private_key(ca_key_file.read_bytes(), None)
     key = ec.generate_private_key(ec.SECP256R1())
@@ -51,7 +52,7 @@ def signed(folder, ca_file, ca_key_file, name, usages=()):
         .serial_number(x509.random_serial_number())
         .not_valid_before(datetime.datetime(2020, 1, 1))
         .not_valid_after(datetime.datetime(2120, 1, 1))
-        .add_extension(x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address("127.0.0.1"))]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(names), critical=False)
     )
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)

@@ -56,7 +56,7 @@ class Site:
 
     def localize(self, text):
         replacements = {
-            **{f"DNS:{name}": f"IP:{address}" for name, address in HOSTS.items()},
+            **{f"DNS:{name}": f"IP:{address},DNS:{address}" for name, address in HOSTS.items()},
             **HOSTS,
             "/etc/": f"{self.folder}/etc/",
             "/opt/rewinddb/share/rewinddb/": f"{ROOT}/deploy/",

@@ -10,7 +10,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
+from integration.kit.cli import run_cli
 from integration.kit.waiting import wait_until
+from rewinddb.operating_system.tls_client import client_context
 from tests import pem
 
 pytestmark = pytest.mark.not_deployed("it configures TLS itself")
@@ -38,6 +40,14 @@ def test_driver_over_tls(start, tmp_path, files):
     assert sorted(row["id"] for row in r.table("t").run(conn)) == list(range(3000))
     assert server.stop() == 0, server.output
     assert "did not close in time" not in server.output, "an idle client delays the shutdown"
+
+
+def test_commands_verify_an_ip_address(start, tmp_path):
+    ca = pem.authority(tmp_path)
+    server = start("--config", settings(tmp_path, *pem.signed(tmp_path, *ca, "member", hosts=())))
+    query = "query", "6 * 7", "--tls-cert", ca[0], "-c"
+    assert "42" in run_cli(*query, f"127.0.0.1:{server.port}").stdout
+    assert "Hostname mismatch" in run_cli(*query, f"localhost:{server.port}", expect=(1, 2, 3)).stderr
 
 
 def test_sighup_reloads_certificates_and_log_files(start, tmp_path, files):
@@ -85,7 +95,7 @@ def test_tls_driver_is_refused_on_a_plain_port(start, files):
 def test_ca_file_requires_client_certificates(start, tmp_path, files):
     drivers_certificate, drivers_key = pem.make(tmp_path, "driver")
     server = start("--config", settings(tmp_path, *files, drivers_certificate))
-    context = ssl.create_default_context(cafile=str(files[0]))
+    context = client_context(str(files[0]))
     with (
         pytest.raises((ssl.SSLError, ConnectionError)),
         socket.create_connection(("127.0.0.1", server.port), timeout=DEADLINE_S) as plain,

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import ssl
 from collections.abc import Callable
 from typing import Final
 
@@ -11,6 +10,7 @@ from rewinddb.model.digits import parse_port
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.operating_system.keepalive import enable_keepalive
 from rewinddb.operating_system.os_calls import monotonic_seconds
+from rewinddb.operating_system.tls_client import client_context
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -62,7 +62,7 @@ class UpstreamServers:
         self._next = 0
         self._failed_s: dict[Address, float] = {}
         try:
-            self._tls = ssl.create_default_context(cafile=ca_file) if ca_file else None
+            self._tls = client_context(ca_file) if ca_file else None
         except OSError as error:
             raise BadSetting(f"{setting}: {ca_file} cannot be used: {error}") from error
 

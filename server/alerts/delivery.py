@@ -18,6 +18,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_line
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
+from rewinddb.operating_system.tls_client import client_context
 from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest
 from rewinddb.server.alerts import ALERT_TEST
 from rewinddb.server.alerts.documents import AlertTarget, Notification
@@ -273,7 +274,7 @@ def _tls_context(host: str, ca_file: str, has_login: bool) -> ssl.SSLContext:
     Such a relay has a certificate for the machine's name, mostly self-signed. It is checked against `ca_file` under
     any name; without that file and without a password to protect, it is not checked.
     """
-    context = ssl.create_default_context(cafile=ca_file or None)
+    context = client_context(ca_file)
     address = _ip_address(host)
     is_loopback = host == "localhost" if address is None else address.is_loopback
     if is_loopback and (ca_file or not has_login):

@@ -16,6 +16,7 @@ import click
 from rewinddb.conf.settings import Settings, Tls
 from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.tls_client import client_context
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.join_protocol import (
     LENGTH,
@@ -146,10 +147,8 @@ def _exchange(address: str, request: bytes, tls: Tls) -> bytes:
 
 def client_tls_context(tls: Tls) -> ssl.SSLContext:
     """Returns the TLS client context for a server that is not yet a member."""
-    context = ssl.create_default_context(cafile=tls.ca_file or None)
+    context = client_context(tls.ca_file)
     context.check_hostname = False  # the token authenticates the peer, and the cluster's CA its certificate
-    # By default, Python requires extensions that older certificates lack; the cluster links do not.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.load_cert_chain(tls.certificate_file, tls.key_file)
     return context
 

@@ -3,7 +3,6 @@
 import datetime
 import os
 import socket
-import ssl
 import struct
 from types import SimpleNamespace
 
@@ -19,6 +18,7 @@ from twisted.internet import ssl as twisted_ssl
 from twisted.internet.task import deferLater
 
 from rewinddb.model.listen_address import ListenAddress
+from rewinddb.operating_system.tls_client import client_context
 from rewinddb.proxy.clients import ClientLimits
 from rewinddb.proxy.connection import Connection
 from rewinddb.proxy.handshake import MAGIC_V0_3, MAGIC_V0_4, MAGIC_V1_0, WIRE_JSON
@@ -354,7 +354,7 @@ async def test_back_pressure_over_tls(serving, certificate, frame):
     server = await serving(tls=options)
 
     def dial_tls():
-        context = ssl.create_default_context(cafile=str(path))
+        context = client_context(str(path))
         sock = context.wrap_socket(dial(server.port), server_hostname="localhost")
         sock.sendall(struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON))
         assert receive(sock, 8) == b"SUCCESS\0"

@@ -9,6 +9,7 @@ from contextlib import suppress
 import pytest
 
 from rewinddb.consensus.connections import PEER_TLS_MISSING, describe_tls_error
+from rewinddb.operating_system.tls_client import client_context
 from rewinddb.proxy.tls_transport import TlsTransport
 from rewinddb.server.host.tls import FileCertificate
 from tests import pem
@@ -18,7 +19,7 @@ class Session:
     """The client, the loop's transport below the server's TLS, and the protocol above it."""
 
     def __init__(self, files, version=ssl.TLSVersion.TLSv1_3, ca_file=""):
-        context = ssl.create_default_context(cafile=files[0])
+        context = client_context(files[0])
         context.maximum_version = version
         self.to_client, self.from_client = ssl.MemoryBIO(), ssl.MemoryBIO()
         self.client = context.wrap_bio(self.to_client, self.from_client, server_hostname="127.0.0.1")

@@ -1,7 +1,6 @@
 """The faults. Each affects only the run's own processes and links, leaves a majority, and is healed when it returns."""
 
 import socket
-import ssl
 from contextlib import ExitStack, contextmanager, nullcontext
 
 from rethinkdb import r
@@ -13,6 +12,7 @@ from integration.kit.aging import PADDING, SNAPSHOT_INSTALLED
 from integration.kit.clusters import reset_on_close
 from integration.kit.faults.cpu_quota import cpu_quota
 from integration.kit.raw_driver import LOG_IN, RawDriver, encode
+from rewinddb.operating_system.tls_client import client_context
 
 BEYOND_PING_INTERVAL_S = 1.1
 BEYOND_PING_TIMEOUT_S = 7.0
@@ -101,7 +101,7 @@ class Faults(Actor):
     def _log_in(self, server, sockets):
         connected = socket.create_connection(("127.0.0.1", server.driver_port), self.history.patience_s)
         if server.is_tls:
-            context = ssl.create_default_context(cafile=self.cluster.certificate[0])
+            context = client_context(self.cluster.certificate[0])
             connected = context.wrap_socket(connected, server_hostname="127.0.0.1")
         sockets.enter_context(connected)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

@@ -6,7 +6,6 @@ about the source, and what is written to it is lost. Every new connection is the
 
 import re
 import socket
-import ssl
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any
@@ -17,6 +16,7 @@ from rethinkdb.errors import ReqlError
 from rewinddb.dump.driver_client import BUSY_CONNECT_TIMEOUT_S, HANDSHAKE_MAGIC, ConnectionParams, r
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE
+from rewinddb.operating_system.tls_client import client_context
 
 
 class SourceUnavailable(ToolFailed):
@@ -62,7 +62,7 @@ def password_salt(target: ConnectionParams, user: str) -> str:
     first = {"protocol_version": 0, "authentication_method": "SCRAM-SHA-256", "authentication": f"n,,n={name},r=salt"}
     try:
         with socket.create_connection((target.host, target.port), BUSY_CONNECT_TIMEOUT_S) as plain:
-            context = ssl.create_default_context(cafile=target.tls_cert) if target.tls_cert else None
+            context = client_context(target.tls_cert) if target.tls_cert else None
             with context.wrap_socket(plain, server_hostname=target.host) if context else plain as link:
                 link.sendall(HANDSHAKE_MAGIC + orjson.dumps(first) + b"\0")
                 received = b""
