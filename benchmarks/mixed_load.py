@@ -29,10 +29,10 @@ from rethinkdb import r
 
 from benchmarks import app_user
 from benchmarks.tables import print_columns, print_row
+from integration.kit.driver_tools import driver_tool
 from integration.kit.raw_driver import CONTINUE, DriverPool, RawDriver, encode
 from rewinddb.app.server_process import ServerProcess
 
-BIN = Path(sys.executable).parent
 BATCH = 200
 CONNECTIONS = 8
 SPAWN = multiprocessing.get_context("spawn")
@@ -212,7 +212,7 @@ def background_command(*arguments: str) -> Iterator[threading.Event]:
 
 def dump(server: ServerProcess, directory: Path) -> AbstractContextManager[Any]:
     options = ("-c", f"127.0.0.1:{server.port}", "-f", str(directory / "dump.tar.gz"), "--overwrite-file", "-q")
-    return background_command(str(BIN / "rethinkdb-dump"), *options)
+    return background_command(*driver_tool("dump"), *options)
 
 
 def base_backup(server: ServerProcess, directory: Path) -> AbstractContextManager[Any]:

@@ -5,11 +5,9 @@ indexes, so all three are plain ones here. The two take turns at each step.
 """
 
 import json
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 from typing import Any, Final
 
 from rethinkdb import r
@@ -17,6 +15,7 @@ from rethinkdb import r
 from benchmarks import closed_loop, timing
 from benchmarks.large_table.built_table import BATCH_ROWS, SETTINGS, BuiltTable
 from benchmarks.large_table.orders import INDEXES, ORDERS, UNIQUE_INDEX, as_term, check_orders, order
+from integration.kit.driver_tools import driver_tool
 from integration.kit.rethinkdb_process import BINARY, RethinkDB
 from rewinddb.app.server_process import ServerProcess
 
@@ -55,7 +54,7 @@ class _RethinkDB:
         self.pid = self._server.process.pid
 
     def dump_command(self) -> list[str]:
-        return [str(Path(sys.executable).with_name("rethinkdb-dump")), "-q"]
+        return [*driver_tool("dump"), "-q"]
 
 
 _Server = _RewindDB | _RethinkDB

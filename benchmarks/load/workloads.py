@@ -11,7 +11,6 @@ import time
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 import click
@@ -22,6 +21,7 @@ from benchmarks.closed_loop import encode
 from benchmarks.load.dataset import BATCH, INDEXES, KEY_TEXT, ROWS_PER_REF, TABLE, Dataset, created, encode_each
 from benchmarks.load.generator import STAMP, Result, expecting, frames, generate
 from benchmarks.scale.serving import Endpoint
+from integration.kit.driver_tools import driver_tool
 
 CLIENTS: Final = 64
 JOINED_ROWS: Final = 1000
@@ -239,15 +239,15 @@ def changefeed(target: Target) -> Result:
 
 def official_tool(target: Target, *, restores: bool) -> Result:
     def run(name: str, *arguments: str) -> Result:
-        command = [Path(sys.executable).with_name(name), "-q", "-c", f"127.0.0.1:{target.server.port}", *arguments]
+        command = [*driver_tool(name), "-q", "-c", f"127.0.0.1:{target.server.port}", *arguments]
         return target.timed(partial(subprocess.run, command, stdout=sys.stderr, check=True))
 
     target.prepare()
     with tempfile.TemporaryDirectory() as directory:
-        result = run("rethinkdb-dump", "-e", "test.docs", "-f", f"{directory}/dump.tar.gz")
+        result = run("dump", "-e", "test.docs", "-f", f"{directory}/dump.tar.gz")
         if restores:
             target.run(r.table_drop("docs"))
-            result = run("rethinkdb-restore", f"{directory}/dump.tar.gz")
+            result = run("restore", f"{directory}/dump.tar.gz")
             target.check(TABLE.count(), target.data.count)
     return result
 

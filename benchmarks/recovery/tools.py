@@ -1,6 +1,5 @@
 """Base backups and restores against `rethinkdb-dump` and `rethinkdb-restore`, gets during a backup, and `undrop`."""
 
-import sys
 import time
 from pathlib import Path
 from typing import Final
@@ -10,6 +9,7 @@ from rethinkdb import r
 from benchmarks.recovery.latency import GET, format_latencies, latencies_during
 from benchmarks.recovery.loaded_server import DB, ROWS, LoadedServer
 from benchmarks.timing import MB, Timing, run_timed
+from integration.kit.driver_tools import driver_tool
 from rewinddb.app.worker import INTERACTIVE_NICENESS, NICENESS
 
 SMALL_ROWS: Final = 1000
@@ -27,7 +27,7 @@ def _measure_backup(loaded: LoadedServer, dump: Path) -> None:
     timing, row = loaded.command("backup", "--full")
     stored = row["images"][0]["bytes"]
     loaded.report("full base backup, including read-back", f"{timing}, {stored / MB:.0f} MB stored")
-    dumped = _run_tool(loaded, NICENESS, "rethinkdb-dump", "-e", "bench.rows", "-f", str(dump))
+    dumped = _run_tool(loaded, NICENESS, "dump", "-e", "bench.rows", "-f", str(dump))
     loaded.report("rethinkdb-dump", f"{dumped}, {dump.stat().st_size / MB:.0f} MB")
     loaded.report("get", format_latencies(latencies_during(loaded, GET, lambda: time.sleep(GETS_ALONE_S))))
     during = latencies_during(loaded, GET, lambda: loaded.command("backup", "--full"))
@@ -58,13 +58,12 @@ def _measure_restores(loaded: LoadedServer, dump: Path) -> None:
     loaded.report("restore into the running server", str(online))
     loaded.run(DB.table_drop("copy"))
     loaded.run(DB.table_drop("rows"))
-    restored = _run_tool(loaded, INTERACTIVE_NICENESS, "rethinkdb-restore", str(dump), "-i", "bench.rows")
+    restored = _run_tool(loaded, INTERACTIVE_NICENESS, "restore", str(dump), "-i", "bench.rows")
     assert loaded.run(ROWS.count()) == rows
     loaded.report("rethinkdb-restore", str(restored))
 
 
 def _run_tool(loaded: LoadedServer, niceness: int, name: str, *arguments: str) -> Timing:
     """Runs one of RethinkDB's tools at the niceness of the worker process that does the same job for the server."""
-    tool = str(Path(sys.executable).parent / name)
     address = ("-c", f"127.0.0.1:{loaded.server.port}")
-    return run_timed(loaded.server, "nice", "-n", str(niceness), tool, *address, *arguments)[0]
+    return run_timed(loaded.server, "nice", "-n", str(niceness), *driver_tool(name), *address, *arguments)[0]

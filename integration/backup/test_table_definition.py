@@ -8,6 +8,7 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.kit.driver_tools import driver_tool
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
 from integration.reql.test_constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
@@ -176,7 +177,7 @@ def test_undo_beyond_the_atomic_limits_agrees_with_its_dry_run(conn):
 def test_constraints_that_rethinkdb_restore_loses_are_an_issue(conn, cli, server, tmp_path):  # noqa: F811
     create(conn)
     cli("dump", "-e", "test.t", "-f", tmp_path / "dump.tar.gz")
-    command = [sys.executable, "-m", "rethinkdb._restore", tmp_path / "dump.tar.gz", "-c", f"127.0.0.1:{server.port}"]
+    command = [*driver_tool("restore"), tmp_path / "dump.tar.gz", "-c", f"127.0.0.1:{server.port}"]
     subprocess.run([*command, "--force"], check=True, capture_output=True, timeout=DEADLINE_S)
     assert issues(conn) == [{"table": "test.t", "unique_indexes": ["u"], "expiry": "at"}]
     T.config().update({"durability": "soft", "unique_indexes": ["u"]}).run(conn)

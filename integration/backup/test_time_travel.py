@@ -8,7 +8,6 @@ import subprocess
 import sys
 import threading
 import time
-from pathlib import Path
 
 import pytest
 from rethinkdb import r
@@ -16,6 +15,7 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
+from integration.kit.driver_tools import driver_tool
 from integration.kit.vaults import moment, stuck
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import ServerProcess
@@ -428,7 +428,7 @@ def test_export_is_readable_by_both_tools(conn, server, shop, tmp_path):
     with server.connect(user="eve", password="secret") as eve:
         assert shop.table("ring").count().run(eve) == NODES
     r.db_drop("shop").run(conn)
-    tool = [str(Path(sys.executable).parent / "rethinkdb-restore"), str(archive), "-c", port]
+    tool = [*driver_tool("restore"), str(archive), "-c", port]
     done = subprocess.run(tool, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert shop.table("notes").count().run(conn) == 300

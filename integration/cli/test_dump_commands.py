@@ -20,11 +20,11 @@ from rethinkdb import r
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
 from integration.kit.deployed.stand_in import share_login
+from integration.kit.driver_tools import driver_tool
 from integration.kit.waiting import wait_until
 from rewinddb.app.server_process import COMMAND
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
 
-BIN = Path(sys.executable).parent
 RAW = {"time_format": "raw", "binary_format": "raw"}
 CITIES = ["Oslo", "Rome", "Bonn"]
 
@@ -44,7 +44,7 @@ def command(server, subcommand, *arguments, cwd, expect=0, data=None, binary=Fal
 
 def official(server, tool, *arguments, cwd):
     done = subprocess.run(
-        [str(BIN / f"rethinkdb-{tool}"), "-c", f"127.0.0.1:{server.port}", *map(str, arguments)],
+        [*driver_tool(tool), "-c", f"127.0.0.1:{server.port}", *map(str, arguments)],
         cwd=cwd,
         capture_output=True,
         text=True,

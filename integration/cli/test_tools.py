@@ -1,15 +1,13 @@
 """The official tools of the PyPI package `rethinkdb`, unchanged, against a RewindDB server."""
 
 import subprocess
-import sys
-from pathlib import Path
 
 import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.kit.driver_tools import driver_tool
 
-BIN = Path(sys.executable).parent
 ROWS = [
     {"id": n, "city": ["Oslo", "Rome", "Bonn"][n % 3], "tags": [n % 5, "x"], "name": f"näme {n}"} for n in range(500)
 ]
@@ -17,7 +15,7 @@ ROWS = [
 
 def tool(server, name, *arguments, cwd):
     done = subprocess.run(
-        [str(BIN / f"rethinkdb-{name}"), "-c", f"127.0.0.1:{server.port}", *arguments],
+        [*driver_tool(name), "-c", f"127.0.0.1:{server.port}", *arguments],
         cwd=cwd,
         capture_output=True,
         text=True,

@@ -1,16 +1,15 @@
 """A leader that is cut off or replaced answers only with what a quorum has, and keeps nothing of its lost term."""
 
 import subprocess
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from rethinkdb import errors, r
 
 from integration.kit.clusters import Cluster
+from integration.kit.driver_tools import driver_tool
 from integration.kit.every_query import ask_every_query, lose_entries
 from integration.kit.waiting import wait_until
 from rewinddb.server.cluster.cluster import OLD_LEADER_TIMEOUT_S
@@ -91,8 +90,8 @@ def test_rethinkdb_restore_delivers_every_row_or_fails(cluster, tmp_path):
     leader, rows = cluster.leader(), 20_000
 
     def tool(name, *arguments):
-        program = Path(sys.executable).with_name(f"rethinkdb-{name}")
-        return subprocess.Popen([program, "-c", f"127.0.0.1:{leader.driver_port}", *arguments], cwd=tmp_path)
+        address = f"127.0.0.1:{leader.driver_port}"
+        return subprocess.Popen([*driver_tool(name), "-c", address, *arguments], cwd=tmp_path)
 
     with cluster.followers()[0].connect() as conn:
         T.insert(r.range(rows).map(lambda n: {"id": n, "note": None})).run(conn)

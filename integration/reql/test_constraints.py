@@ -3,7 +3,6 @@
 import json
 import random
 import subprocess
-import sys
 from collections import Counter
 from contextlib import closing
 
@@ -14,6 +13,7 @@ from integration.kit.branches import enter
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
 from integration.kit.cutovers import Front, compare, cut_over, make_shop, prepared
+from integration.kit.driver_tools import driver_tool
 from integration.kit.replication import SHOP, source  # noqa: F401 - a fixture
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
@@ -182,7 +182,7 @@ def test_import_and_index_rebuild_and_rethinkdb_restore(conn, cli, server, tmp_p
 
     cli("dump", "-f", tmp_path / "dump.tar.gz")
     r.table_drop("t").run(conn)
-    command = [sys.executable, "-m", "rethinkdb._restore", tmp_path / "dump.tar.gz", "-c", f"127.0.0.1:{server.port}"]
+    command = [*driver_tool("restore"), tmp_path / "dump.tar.gz", "-c", f"127.0.0.1:{server.port}"]
     subprocess.run(command, check=True, capture_output=True, timeout=100)
     assert (keys(conn), T.index_list().run(conn), constraints(conn)) == ([1], ["at", "u"], {})
 
