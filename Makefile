@@ -95,12 +95,13 @@ site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fa
 clean:
 	rm -rf $(VENV) build dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
+# Links to the interpreter are resolved, because a service cannot follow one in a home directory.
 $(VENV)/bin/python:
 	@$(PYTHON) -c "import venv" || { echo "RewindDB needs Python $(PYTHON_VERSION), and $(PYTHON) does not run."; \
 		echo "Install it with your system's package manager, or run: uv python install $(PYTHON_VERSION)"; \
 		echo "If it is not on the PATH, name it: make PYTHON=/path/to/python3"; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
-	@$(PYTHON) -m venv $(VENV)
+	@"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv $(VENV)
 
 $(VENV)/.installed: pyproject.toml $(CONSTRAINTS) | $(VENV)/bin/python
 	@echo "Installing RewindDB in $(VENV) (half a minute) ..."

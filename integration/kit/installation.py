@@ -19,7 +19,7 @@ import json, sys
 {}
 conn = r.connect(port=int(sys.argv[1]))
 shop = r.db("shop")
-print(json.dumps([shop.table("orders").order_by("id").run(conn), len(list(shop.backups().run(conn)))]))
+print(json.dumps([shop.table("orders").order_by("id").run(conn), list(shop.backups()["id"].run(conn))]))
 """
 
 
@@ -75,7 +75,8 @@ def check_backup_and_restore(commands, directory):
         imports = "import rewinddb", "from rethinkdb import r"
         for program in (PROGRAM.format(*imports), PROGRAM.format(*reversed(imports))):
             found = run(commands / "python", "-P", "-c", program, server.port, cwd=project, env=environment)
-            assert json.loads(found) == [ROWS, 1]
+            rows, backups = json.loads(found)
+            assert rows == ROWS and backup["id"] in backups
         assert server.stop() == 0
 
     rewinddb("restore", "--to", f"index:{backup['log_index']}", "--vault", vault, "--data-dir", "restored")
