@@ -27,10 +27,22 @@ RETRY_S: Final = 10.0
 
 @dataclass(slots=True)
 class _Change:
-    """An unrecorded change, with None for a deleted alert. It is valid while the log has one of its `bases`."""
+    """An unrecorded change, with None for a deleted alert. `bases` are the records that it knows to replace."""
 
     alert: Alert | None
     bases: list[Alert | None]
+
+    def is_outdated_by(self, recorded: Alert | None) -> bool:
+        """Whether the log has this change, or a later one by another leader or a query.
+
+        A record that this server has not seen is not always later. After a restart, a server reports a missing leader
+        first, and applies the log afterwards. If it finds the previous outage there, it must still resolve its own.
+        """
+        if recorded in self.bases:
+            return recorded == self.alert == self.bases[-1]
+        if self.alert is None:
+            return True
+        return recorded is not None and (recorded.until_ms or recorded.since_ms) >= self.alert.since_ms
 
 
 class AlertStore:
@@ -81,25 +93,21 @@ class AlertStore:
         self._drop_outdated()
         for key, alert in alerts.items():
             self._changes.setdefault(key, _Change(alert, [self.recorded().get(key)])).alert = alert
-        self._record()
+        self.tick()
 
     def tick(self) -> None:
+        """Starts to write the changes that the data directory or the log lacks."""
         if self._changes or self._stored:
             unrecorded = self.unrecorded()
             if unrecorded != self._stored and self._storing.is_due:
                 self._storing.start(self._store_locally, unrecorded)
-            self._record()
+            if self._changes and self._recording.is_due and self._documents.is_leader():
+                self._recording.start(self._record_all)
 
     def _drop_outdated(self) -> None:
-        """Forgets the changes that are recorded, and those whose alert another leader or a query has changed since."""
         for key, change in list(self._changes.items()):
-            recorded = self.recorded().get(key)
-            if recorded not in change.bases or (recorded == change.alert and recorded == change.bases[-1]):
+            if change.is_outdated_by(self.recorded().get(key)):
                 del self._changes[key]
-
-    def _record(self) -> None:
-        if self._changes and self._recording.is_due and self._documents.is_leader():
-            self._recording.start(self._record_all)
 
     async def _record_all(self) -> None:
         """A delivery often ends while its alert is being recorded. A failover repeats it until it is recorded."""

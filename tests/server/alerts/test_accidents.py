@@ -27,7 +27,8 @@ class Site:
 
     def __init__(self, path, monkeypatch):
         self.sent = []
-        monkeypatch.setattr(startup, "in_daemon_thread", lambda _, name, call: succeed(self.sent.append(call.args)))
+        monkeypatch.setattr(startup, "in_daemon_thread", lambda _, name, call: succeed(call()))
+        monkeypatch.setattr(startup, "send", lambda *message: self.sent.append(message))
         self.members = FakeCluster(path, monkeypatch, "alpha", "beta")
         for name, more in (
             ("pager", {"destructive_queries": False}),

@@ -1,6 +1,7 @@
 """Alerting on a cluster of two, across leader changes and without a leader."""
 
 import socket
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from twisted.internet.defer import Deferred, fail, succeed
 from rewinddb.model.errors import Overloaded
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import DeliveryFailed, send
+from rewinddb.server.alerts.documents import RESOLVED
 from rewinddb.server.alerts.messages import AlertSource
 from rewinddb.server.alerts.service import AlertService, Duty
 from rewinddb.server.alerts.state import AlertDelays
@@ -207,13 +209,14 @@ class OneServer:
         self.issues = []
         self.now_s = 0
         self.stored = ""
+        self.recorded = {}
         self.deliver = deliver
         self.start("c1")
 
     def start(self, cluster_id):
-        self.store = store = local_store(self.stored, lambda text: setattr(self, "stored", text), cluster_id)
+        self.store = local_store(self.stored, partial(setattr, self, "stored"), cluster_id, lambda: self.recorded)
         self.alerts = AlertService(
-            store,
+            self.store,
             duty=lambda: Duty(is_leader=True),
             issues=lambda: self.issues,
             targets=lambda: self.targets,
@@ -233,8 +236,8 @@ class OneServer:
     def pass_time(self, seconds):
         for _ in range(seconds):
             self.now_s += 1
-            self.alerts.tick()
             self.store.tick()
+            self.alerts.tick()
 
 
 def issue(about=""):
@@ -250,6 +253,30 @@ def test_alert_is_resolved_after_restart_as_another_cluster(web):
     server.pass_time(3)
     events = [(event["event_action"], event["dedup_key"]) for event in web.documents]
     assert events == [("trigger", f"c1 {issue().id}"), ("resolve", f"c1 {issue().id}")]
+
+
+def test_alert_is_resolved_after_a_restart_in_the_second_of_its_delivery(web):
+    server = OneServer({"url": web.url})
+    server.issues = [issue()]
+    server.pass_time(1)
+    server.issues = []
+    server.start("c1")
+    server.pass_time(3)
+    assert received(web) == [("cluster_unavailable", "firing"), ("cluster_unavailable", "resolved")]
+
+
+@pytest.mark.parametrize(("until_s", "expected"), [(5, ["firing", "resolved"]), (12, ["firing"])])
+def test_only_the_record_of_the_same_outage_ends_a_servers_own_alert(web, until_s, expected):
+    """A restarted server applies the log only once there is a leader, and may then find an earlier outage in it."""
+    server = OneServer({"url": web.url})
+    server.pass_time(10)
+    server.issues = [issue()]
+    server.pass_time(3)
+    (sent,) = server.store.unrecorded().values()
+    server.recorded = {sent.id: replace(sent, since_ms=2000, until_ms=1000 * until_s, delivered={"t": RESOLVED})}
+    server.issues = []
+    server.pass_time(3)
+    assert [status for _, status in received(web)] == expected
 
 
 def test_rate_limited_batch_is_delivered_once(web):
