@@ -75,6 +75,10 @@ class Operation:
         fields = self.reads()
         return None if fields is None or len(fields) > MAX_PATHS else [(name,) for name in fields]
 
+    def required_values(self, env: Env) -> dict[FieldPath, bytes]:
+        """Returns the keys of the values without which it drops a plain object, and raises no error."""
+        return {}
+
     def edit(self, env: Env) -> RowEdit | None:
         """Describes it, if it has no effects, and leaves all but some named fields unread and unchanged."""
         return None

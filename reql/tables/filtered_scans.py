@@ -15,8 +15,10 @@ from rewinddb.reql.planner.dependencies import recorder
 from rewinddb.reql.planner.plan import RowFilter, ScannedTable
 from rewinddb.reql.planner.row_tests import passing_or_failing
 from rewinddb.reql.planner.scans import ScanRequest
+from rewinddb.reql.runtime.partial_decoding import MIN_LAZY_SCAN_BYTES
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, PartScan
 from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+from rewinddb.reql.tables.text_search import MIN_SEARCHED_ROWS, required_texts, rows_with
 
 
 class PlannerFilter(Operation):
@@ -41,7 +43,7 @@ class FilteredScan(Stream):
 
     __slots__ = (
         "_failure", "_filter_count", "_has_failing_rows", "_is_limited", "_may_plan", "_own_count", "_request",
-        "_tests_keys", "source",
+        "_required_texts", "_tests_keys", "source",
     )  # fmt: skip
 
     def __init__(self, source: ScannedTable) -> None:
@@ -56,6 +58,7 @@ class FilteredScan(Stream):
             self._request = ScanRequest()
             self._may_plan = True  # until it is known that the scan reads all the rest
             self._is_limited = self._tests_keys = self._has_failing_rows = False
+            self._required_texts: list[bytes] | None = None  # until a chunk is long enough to be searched
             self._own_count: int | None = None  # the filters before the sort, if that gets the rows on which they fail
         return self._request
 
@@ -111,6 +114,18 @@ class FilteredScan(Stream):
 
     def _may_skip_rows(self, env: Env) -> bool:
         return self._request is not None and env.world.plans_filters and self._request.may_skip_rows(self.source)
+
+    def _searched(self, env: Env, rows: list[bytes]) -> list[bytes]:
+        """Drops those rows of a chunk that the first filter is certain to reject."""
+        if len(rows) < MIN_SEARCHED_ROWS or len(rows[0]) >= MIN_LAZY_SCAN_BYTES:
+            return rows
+        if self._required_texts is None:
+            may_search = self._filter_count and env.world.plans_filters
+            self._required_texts = required_texts(self.operations[0].required_values(env)) if may_search else []
+        found = rows_with(self._required_texts, rows)
+        if 4 * len(found) > 3 * len(rows):
+            self._required_texts = []  # the search costs more than it saves
+        return found
 
     def _plan_prefilter(self) -> tuple[int, Decode] | None:
         found = super()._plan_prefilter()

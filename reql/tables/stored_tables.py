@@ -260,7 +260,7 @@ class RangeScan(FilteredScan):
     def _requested_texts(self, env: Env, request: ScanRequest) -> list[bytes] | None:
         """A plan ignores `ends`, since parallel scans would read all the rows that it skips."""
         if not self._may_plan:
-            return self._scan_chunk(env) if self._may_read(env) else None
+            return self._searched(env, self._scan_chunk(env)) if self._may_read(env) else None
         if self._done:
             return None
         self.source.prepare_read(env)

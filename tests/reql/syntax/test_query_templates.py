@@ -127,6 +127,45 @@ def test_later_writes_are_not_parsed(form):
     assert parse.call_count == 0
 
 
+FUNCTION_FORM = b'[1,[53,[[16,[[15,["t"]],%b]],[69,[[2,[%b]],%b]]]],{}]'
+BODIES = [
+    b'{"n":[24,[[170,[[10,[N]],"n"]],1]]}',
+    b'{"n":[24,[[170,[[13,[]],"n"]],2.5]]}',
+    b'{"n":[170,[[10,[N]],"n"]],"m":[2,[[10,[N]],"x"]]}',
+]
+MISLEADING_BODIES = [
+    b'{"n":[170,[[10,[N]],"n"]],"m":"[10,[N]]"}',
+    b'{"[10,[N]]":[10,[N]]}',
+    b'{"n":[1,[10,[N]]]}',
+    b'{"n":[10,[7]]}',
+    b'{"n":[10, [7]]}',
+    b'{"n":[38,[[10,[N]],[69,[[2,[7]],[10,[N]]]]]]}',
+    b'{"n":[38,[[10,[N]],[ 69,[[2,[7]],[10,[N]]]]]]}',
+    b'{"n":[38,[[10,[N]],[6.9e1,[[2,[7]],[10,[N]]]]]]}',
+    b'{"n":}',
+]
+
+
+@pytest.mark.parametrize("body", BODIES + MISLEADING_BODIES)
+@pytest.mark.parametrize("variables", [(5, 6, 8, 7, 738105264917), (7, 7, 7, 8, 70)])
+def test_function_template_agrees_with_the_parser(body, variables):
+    parse = Parser()
+    templates = QueryTemplates(parse)
+    for key, variable in zip([b"1", b'"a"', b"-0", b'"b"', b"3"], variables, strict=True):
+        query = FUNCTION_FORM % (key, b"%d" % variable, body.replace(b"N", b"%d" % variable))
+        assert repr(templates.parse(query)) == repr(parse(query))
+
+
+@pytest.mark.parametrize("body", BODIES)
+def test_later_functions_are_not_parsed(body):
+    parse = Parser()
+    templates = QueryTemplates(parse)
+    for number in (b"1", b"2", b"3"):
+        parse.call_count = 0
+        templates.parse(FUNCTION_FORM % (number, number, body.replace(b"N", number)))
+    assert parse.call_count == 0
+
+
 @pytest.mark.parametrize("table", [b'[15,["t"]]', b'[15,[[14,["d"]],"t"]]'])
 def test_insert_of_an_array_is_not_tried_as_a_single_write(table):
     assert may_write_one_row(b'[1,[56,[%b,{"a":[2,[1]]}]],{}]' % table)
