@@ -57,6 +57,7 @@ from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
 from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_table, dropped_tables
 from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
+from rewinddb.storage.entry_batch import EntryBatch
 from rewinddb.storage.index_builds import IndexBuilds
 from rewinddb.storage.layout import (
     PREFIX_BYTES,
@@ -184,6 +185,7 @@ class Machine:
             self.builds.add_unlisted(sindex)
         self._staged = WriteSet()
         self._staged_bytes = 0
+        self._entry_batch = EntryBatch()  # staged rows whose index entries are not staged yet
         self._touched: set[int] = set()  # tables whose count changed since the last part was sealed
         self._parts: list[_Part] = []  # to be written
         self._checkpoint_block: AbstractContextManager[object] | None = None  # open while an entry is written in parts
@@ -413,7 +415,7 @@ class Machine:
                     self._touched.add(table_id)
             if new is not None:
                 self._staged_bytes += len(new)
-            if table.sindexes:
+            if table.sindexes and not (may_divide and self._entry_batch.add(rows, table, primary_key, old, new)):
                 self._update_indexes(table, primary_key, old, new)
             if may_divide and (len(rows) >= PART_ROWS or self._staged_bytes >= PART_BYTES):
                 self._freeze()
@@ -481,6 +483,8 @@ class Machine:
         return self.engine.get(key)
 
     def _update_indexes(self, table: IndexedTable, primary_key: bytes, old: bytes | None, new: bytes | None) -> None:
+        if self._entry_batch.keys:
+            self._entry_batch.stage(self._staged.rows)
         touched = table.touched(old, new)
         for sindex in touched:
             if sindex.function is None and not self.compile_index(sindex):
@@ -501,6 +505,8 @@ class Machine:
     def _seal(self, applied_index: int, has_packed_rows: bool = False) -> None:
         """Closes the staged part, to be written with `applied_index` and the current counts."""
         part = self._staged
+        if self._entry_batch.keys:
+            self._entry_batch.stage(part.rows)
         counts = {table_id: self._counts.get(table_id) for table_id in self._touched}
         for table_id, count in counts.items():
             part.rows[count_key(table_id)] = None if count is None else count.to_bytes(8, "big")
@@ -597,6 +603,7 @@ class Machine:
 
     def _change_catalog(self, log_index: int, time_ms: int, effect: Effect, has_rows: bool) -> None:
         """Changes the catalog in memory and stages the changed documents. Skips effects that are obsolete."""
+        self._entry_batch.stage(self._staged.rows)
         self._announce_catalog(log_index, time_ms, effect)
         if (put := PutSystem.of(effect)) and put.collection == BARRIER_COLLECTION:
             self._seal(log_index - 1)  # an entry that has a sealed part is written at its end

@@ -263,6 +263,11 @@ class IndexedTable:
             if sindex.has_long_keys and not had_long_keys and sindex.is_ready:
                 changes[ready_key(sindex.index_id)] = LONG_KEYS
 
+    def decoded(self, texts: list[bytes]) -> Rows:
+        """Decodes the fields that the indexes read."""
+        self._decode = self._decode or joint_decoder(self.sindexes)
+        return self._decode(texts)
+
     def _update_fields(self) -> None:
         self._fields = _union(sindex.fields for sindex in self.sindexes)
         self._decode = None

@@ -1,4 +1,4 @@
-"""Skips the rows of a scan whose text lacks a value that its filter requires, in a sixth of the time of decoding them.
+"""Skips the rows of a scan whose text lacks a value that its filter requires, in a third of the time of decoding them.
 
 Invariant: a row is skipped only if the filter would reject it without an error.
 
@@ -31,5 +31,5 @@ def required_texts(fields: Equalities) -> list[bytes]:
 def rows_with(texts: list[bytes], rows: list[bytes]) -> list[bytes]:
     """Returns the rows that contain all texts."""
     for text in texts:
-        rows = [row for row in rows if row.rfind(text) >= 0]  # twice as fast as `in`
+        rows = [row for row in rows if row.rfind(text) >= 0]  # faster than `in`
     return rows
