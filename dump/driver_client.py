@@ -352,7 +352,7 @@ def run_with_rows(connection: Any, make_query: Callable[[str], Any], rows: Seque
     Each row is sent as a literal, `[1, row]`, which RethinkDB accepts unchanged, nested arrays included. The driver
     would wrap each of those in a term.
     """
-    literals = "[2,[" + ",".join(f"[1,{row.decode('utf-8')}]" for row in rows) + "]]"
+    literals = (b"[2,[[1,%b]]]" % b"],[1,".join(rows)).decode() if rows else "[2,[]]"
     return make_query(PLACEHOLDER).run(connection, **substitute_placeholder(literals), **options)
 
 

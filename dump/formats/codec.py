@@ -11,15 +11,14 @@ placeholder and corrected later.
 """
 
 import bz2
-import gzip
 import io
 import lzma
 import struct
-import zlib
 from collections.abc import Callable
 from typing import IO, cast
 
 import zstandard
+from zlib_ng import gzip_ng, zlib_ng
 
 from rewinddb.dump.formats.file_types import SNIFF_BYTES, detect_compression, reject_unsupported_type
 from rewinddb.model.errors import UnfitArchive
@@ -61,8 +60,8 @@ class GzCodec(Codec):
         return b"\x1f\x8b\x08\0\0\0\0\0\0\xff"
 
     def compress(self, data: bytes) -> bytes:
-        deflate = zlib.compressobj(self.level, zlib.DEFLATED, -zlib.MAX_WBITS)
-        return deflate.compress(data) + deflate.flush(zlib.Z_SYNC_FLUSH)
+        deflate = zlib_ng.compressobj(self.level, zlib_ng.DEFLATED, -zlib_ng.MAX_WBITS)
+        return deflate.compress(data) + deflate.flush(zlib_ng.Z_SYNC_FLUSH)
 
     def stored(self, data: bytes) -> bytes:
         blocks = []
@@ -133,7 +132,7 @@ def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: 
 
 def _decompressing_reader(raw: IO[bytes], compression: str) -> IO[bytes]:
     if compression == "gz":
-        return cast(IO[bytes], gzip.GzipFile(fileobj=raw))
+        return cast(IO[bytes], gzip_ng.GzipNGFile(fileobj=raw))
     if compression == "bz2":
         return cast(IO[bytes], bz2.BZ2File(raw))
     if compression == "xz":
@@ -252,7 +251,7 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
             return start[:size]
         try:
             return start + self._stream.read(size if size < 0 else size - len(start))
-        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+        except (OSError, EOFError, zlib_ng.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
             if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
                 raise UnfitArchive(
                     f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",
@@ -261,36 +260,3 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
             raise UnfitArchive(
                 f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
             ) from error
-
-
-# CRC-32 of a concatenation, from the CRC-32 of its parts. Appending `length` zero bytes to a message multiplies its CRC
-# by x^(8·length) modulo the CRC polynomial. zlib has this as crc32_combine, which Python does not expose.
-
-_POLYNOMIAL = 0xEDB88320
-
-
-def _multiply(a: int, b: int) -> int:
-    """a·b in the field; the highest bit is x^0, as in the reflected CRC."""
-    product = 0
-    for bit in range(31, -1, -1):
-        if a >> bit & 1:
-            product ^= b
-        b = b >> 1 ^ (_POLYNOMIAL if b & 1 else 0)
-    return product
-
-
-_SQUARES = [1 << 30]  # x^(2^n)
-while len(_SQUARES) < 32:
-    _SQUARES.append(_multiply(_SQUARES[-1], _SQUARES[-1]))
-
-
-def crc32_combine(first: int, second: int, second_length: int) -> int:
-    """Returns the CRC-32 of two concatenated messages, given the CRC of each and the second's length in bytes."""
-    shift = 1 << 31
-    exponent, power = second_length, 3
-    while exponent:
-        if exponent & 1:
-            shift = _multiply(_SQUARES[power % 32], shift)
-        exponent >>= 1
-        power += 1
-    return _multiply(shift, first) ^ second

@@ -13,6 +13,7 @@ from enum import Enum
 
 import msgspec
 
+from rewinddb.dump.formats.text_decoder import count_newlines
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -77,7 +78,7 @@ class JsonRowSplitter:
 
     def feed(self, chunk: bytes) -> list[bytes]:
         """Consumes a chunk and returns the rows found to be complete."""
-        line_ends = chunk.count(b"\n")
+        line_ends = count_newlines(chunk)
         self._newline_count += line_ends
         self._unscanned.append(chunk)
         if not (self._by_lines and line_ends):

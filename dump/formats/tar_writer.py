@@ -7,12 +7,13 @@ beyond SPOOL_BYTES in an unnamed file. See docs/decisions/020-dump-without-stagi
 
 import tarfile
 import tempfile
-import zlib
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import IO
 
-from rewinddb.dump.formats.codec import Codec, crc32_combine
+from zlib_ng.zlib_ng import crc32, crc32_combine
+
+from rewinddb.dump.formats.codec import Codec
 
 CHUNK_BYTES = 1 << 20
 SPOOL_BYTES = 64 << 20
@@ -99,7 +100,7 @@ class TarWriter:
             del self._buffer[:CHUNK_BYTES]
 
     def _compress(self, chunk: bytes) -> None:
-        self._crc = zlib.crc32(chunk, self._crc)
+        self._crc = crc32(chunk, self._crc)
         self._length += len(chunk)
         self._in_flight.append(self._pool.submit(self._codec.compress, chunk))
         if len(self._in_flight) > self._max_in_flight:
@@ -160,7 +161,7 @@ class TarMemberWriter:
                 output._raw.write(data)
             self._spool.close()
         crc, length = self._outer
-        output._crc = crc32_combine(zlib.crc32(header, crc), output._crc, output._length)
+        output._crc = crc32_combine(crc32(header, crc), output._crc, output._length)
         output._length += length + len(header)
 
 

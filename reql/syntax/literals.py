@@ -21,6 +21,7 @@ MAX_INT: Final = d.MAX_INT
 MAX_LITERAL_ITEMS: Final = 100_000
 VALUES_PER_YIELD: Final = 1000
 _PTYPE_TEXT: Final = d.PTYPE_KEY.encode()
+_DOLLAR: Final = ord("$")
 _find_whole_float: Final = re.compile(rb"\.0[,}\]]").search  # those with an exponent are too large to become integers
 _DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
@@ -81,7 +82,8 @@ def _canonical_text(value: Any) -> bytes | None:
         text = orjson.dumps(value, option=orjson.OPT_STRICT_INTEGER | orjson.OPT_SORT_KEYS)
     except TypeError:  # a large integer, or deep nesting
         return None
-    return text if value.__class__ is dict and _PTYPE_TEXT not in text and _find_whole_float(text) is None else None
+    may_have_ptype = _DOLLAR in text and _PTYPE_TEXT in text  # finding one byte takes a twentieth of the time
+    return text if value.__class__ is dict and not may_have_ptype and _find_whole_float(text) is None else None
 
 
 def _literal_object(raw: dict[str, Any], pace: MaybeYield) -> Any:

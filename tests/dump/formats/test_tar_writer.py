@@ -9,7 +9,6 @@ import lzma
 import subprocess
 import tarfile
 import threading
-import zlib
 from collections.abc import Callable
 from typing import Any
 
@@ -24,7 +23,6 @@ from rewinddb.dump.formats.codec import (
     GzCodec,
     ZstCodec,
     codec_for_file,
-    crc32_combine,
     get_codec,
     open_decompressed,
 )
@@ -241,11 +239,6 @@ def test_large_member_is_not_read_into_memory() -> None:
     members = iter(TarReader(open_decompressed(io.BytesIO(header(size=b"77777777777") + b"\0" * 512))))
     with pytest.raises(UnfitArchive, match="the limit is 1000"):
         next(members).read_all(1000)
-
-
-@given(st.binary(max_size=200), st.binary(max_size=200))
-def test_crc32_combine(first: bytes, second: bytes) -> None:
-    assert crc32_combine(zlib.crc32(first), zlib.crc32(second), len(second)) == zlib.crc32(first + second)
 
 
 def test_codecs_by_name() -> None:
