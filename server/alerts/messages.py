@@ -61,12 +61,8 @@ def _severity(alert: Notification) -> str:
     return "critical" if alert.critical else "warning"
 
 
-def _time(ms: int) -> datetime:
-    return datetime.fromtimestamp(ms / 1000, UTC)
-
-
 def _format_utc(ms: int) -> str:
-    return f"{_time(ms):%Y-%m-%d %H:%M:%S} UTC"
+    return f"{datetime.fromtimestamp(ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
 
 
 def web_messages(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> Iterator[tuple[str, Any]]:

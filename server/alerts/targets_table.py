@@ -31,21 +31,7 @@ from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.row_parser import RowParser, refuse
 
 TEST: Final = "test"
-SETTABLE: Final = (
-    "name",
-    "kind",
-    "url",
-    "routing_key",
-    "from",
-    "to",
-    "password_file",
-    "tls_ca_file",
-    "starttls",
-    "proxy",
-    "critical_only",
-    "destructive_queries",
-    "enabled",
-)
+SETTABLE: Final = AlertTarget.__struct_encode_fields__
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,63}\Z")
 PROXY_SCHEMES: Final = ("http", "https", "socks5", "socks5h")
 

@@ -27,7 +27,7 @@ from rewinddb.server.system_tables.server_info import (
 )
 from rewinddb.server.system_tables.servers import cluster_config_table, server_config_table, server_status_table
 from rewinddb.server.system_tables.table import RowChange, SystemTable, SystemTableSource
-from rewinddb.server.system_tables.table_config import TableConfigTable, planned_row, table_config_row
+from rewinddb.server.system_tables.table_config import TableConfigTable, table_config_row
 from rewinddb.server.system_tables.table_status import has_leader, table_status_row, table_status_table
 from rewinddb.server.system_tables.users import MakeCredential, credentials_table, derive_inline, users_table
 from rewinddb.server.system_tables.writing import Audit, WritableSystemTableSource
@@ -127,7 +127,8 @@ class SystemTables:
 
     def planned_config_row(self, env: Env, table: Table, shards: int) -> Row:
         """The row of `table_config` that a stored table would have with `shards` shards."""
-        return planned_row(self._registry, env.data.catalog, table, shards)
+        row = self.table_config_row(env, table)
+        return row | {"shards": row["shards"][:1] * shards}  # all shards have the same replicas
 
     def table_status_row(self, env: Env, table: Table) -> Row:
         """The row of `table_status` for a stored table, identified by names."""

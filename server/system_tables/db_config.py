@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from typing import Any
 
-from rewinddb.model.catalog import Catalog, Database
+from rewinddb.model.catalog import Database
 from rewinddb.model.documents import Row
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateDatabase, DropDatabase, DropTable, RenameDatabase
@@ -50,7 +50,10 @@ def _write(change: RowChange) -> Row | None:
             raise ReqlOpFailedError(f"Database `{name}` already exists.")
         change.effects.append(CreateDatabase(change.key, name))
     elif name != database.name:
-        _check_rename(catalog, database.name, name)
+        if name == SYSTEM_DB or name in catalog.databases:
+            raise ReqlOpFailedError(
+                f"Cannot rename database `{database.name}` to `{name}` because database `{name}` already exists."
+            )
         change.effects.append(RenameDatabase(database.uuid, name))
     return change.new
 
@@ -64,18 +67,10 @@ def drop_effects(database: Database) -> list[Effect]:
 def _name(row: Row) -> str:
     with fields.error_prefix(WRONG_FORMAT):
         taken = fields.FieldReader(row)
-        given = taken.require("name")
-        with fields.error_prefix("In `name`: "):
-            name = fields.name(given, "db name")
-        with fields.error_prefix("In `id`: "):
-            fields.uuid(taken.require("id"))
+        name = taken.read("name", fields.name, "db name")
+        taken.read("id", fields.uuid)
         taken.end()
     return name
-
-
-def _check_rename(catalog: Catalog, old: str, new: str) -> None:
-    if new == SYSTEM_DB or new in catalog.databases:
-        raise ReqlOpFailedError(f"Cannot rename database `{old}` to `{new}` because database `{new}` already exists.")
 
 
 def db_config_table() -> SystemTable:

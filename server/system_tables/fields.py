@@ -28,6 +28,12 @@ class FieldReader:
             raise ReqlOpFailedError(f"Expected a field named `{name}`.")
         return self._row[name]
 
+    def read[T](self, name: str, parse: Callable[..., T], *args: Any) -> T:
+        """Returns `parse(value, *args)` for a required field, whose name prefixes any error."""
+        value = self.require(name)
+        with error_prefix(f"In `{name}`: "):
+            return parse(value, *args)
+
     def __contains__(self, name: str) -> bool:
         return name in self._row
 

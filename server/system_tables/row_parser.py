@@ -19,12 +19,12 @@ class RowParser:
         self._row = dict(row)
         self._used: list[str] = []
 
-    def _field(self, name: str) -> Any:
+    def any(self, name: str) -> Any:
         self._used.append(name)
         return self._row.pop(name, None)
 
     def text(self, name: str, default: str | None = None, allowed: Sequence[str] = ()) -> Any:
-        value = self._field(name)
+        value = self.any(name)
         if value is None:
             return default
         if not isinstance(value, str) or (allowed and value not in allowed):
@@ -33,13 +33,13 @@ class RowParser:
         return value
 
     def flag(self, name: str, default: bool) -> bool:
-        value = self._field(name)
+        value = self.any(name)
         if value is not None and not isinstance(value, bool):
             raise refuse(f"`{name}` of a row of `{self._table}` must be true or false.")
         return default if value is None else value
 
     def number(self, name: str, default: int, low: int, high: int) -> int:
-        value = self._field(name)
+        value = self.any(name)
         if value is None:
             return default
         if isinstance(value, bool) or not isinstance(value, int) or not low <= value <= high:
@@ -48,7 +48,7 @@ class RowParser:
 
     def names(self, name: str, single: str) -> list[str]:
         """Reads a list of names from the field `name` and from its singular form `single`."""
-        many, one = self._field(name), self._field(single)
+        many, one = self.any(name), self.any(single)
         listed: list[Any] = (
             [many] if isinstance(many, str) else list(many or ()) if isinstance(many, list | None) else [None]
         )
@@ -61,9 +61,6 @@ class RowParser:
         """Reads these selectors, also in their singular forms. Raises BadSetting or ReqlError."""
         self._used += (names := with_singular_forms(selectors))
         return RepairSelection.parse({name: self._row.pop(name) for name in names if name in self._row}, max_keys)
-
-    def any(self, name: str) -> Any:
-        return self._field(name)
 
     def end(self) -> None:
         if self._row:

@@ -73,15 +73,9 @@ def _logged(old_name: str, new: Row) -> Callable[[], Row]:
 def _read_server(new: Row) -> tuple[str, ServerConfig]:
     """Validates a row. Returns (server ID, the document to store)."""
     row = fields.FieldReader(new)
-    given = row.require("name")
-    with fields.error_prefix("In `name`: "):
-        name = fields.name(given, "server name")
-    given = row.require("id")
-    with fields.error_prefix("In `id`: "):
-        server_id = fields.uuid(given, "server ID")
-    given = row.require("tags")
-    with fields.error_prefix("In `tags`: "):
-        tags = set(fields.array_of(given, lambda tag: fields.name(tag, "server tag")))
+    name = row.read("name", fields.name, "server name")
+    server_id = row.read("id", fields.uuid, "server ID")
+    tags = set(row.read("tags", fields.array_of, lambda tag: fields.name(tag, "server tag")))
     cache_mb = _read_cache_size(row.require("cache_size_mb"))
     row.end()
     return server_id, ServerConfig(name=name, tags=tuple(sorted(tags)), cache_size_mb=cache_mb)

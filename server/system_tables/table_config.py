@@ -53,16 +53,7 @@ class TableConfigRow(TableLayout):
 
 def table_config_row(registry: ServerRegistry, catalog: Catalog, table: Table, identifier_format: str = "name") -> Row:
     """A row of `table_config`, which is also the result of `config`."""
-    return _config_row(
-        _shard_config(registry, catalog, identifier_format), catalog, table, table.options, identifier_format
-    )
-
-
-def planned_row(registry: ServerRegistry, catalog: Catalog, table: Table, shards: int) -> Row:
-    """The row of `table_config` that a table would have with `shards` shards."""
-    return _config_row(
-        _shard_config(registry, catalog, "name"), catalog, table, {**table.options, "shards": shards}, "name"
-    )
+    return _config_row(_shard_config(registry, catalog, identifier_format), catalog, table, identifier_format)
 
 
 def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format: str) -> ShardConfig:
@@ -76,16 +67,14 @@ def _shard_config(registry: ServerRegistry, catalog: Catalog, identifier_format:
     }
 
 
-def _config_row(
-    shard: ShardConfig, catalog: Catalog, table: Table, options: dict[str, Any], identifier_format: str
-) -> Row:
+def _config_row(shard: ShardConfig, catalog: Catalog, table: Table, identifier_format: str) -> Row:
     layout: TableLayout = {
         "db": database_identifier(catalog, table, identifier_format),
         "id": table.uuid,
         "indexes": sorted(table.indexes),
         "name": table.name,
         "primary_key": table.primary_key,
-        "shards": [shard] * options.get("shards", 1),
+        "shards": [shard] * table.options.get("shards", 1),
         "write_hook": write_hook_row(table.write_hook),
     }
     return {**layout, **definition_fields(catalog, table)}
@@ -115,10 +104,8 @@ class TableConfigTable:
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         catalog = env.data.catalog.snapshot()
         shard = _shard_config(self._registry, catalog, identifier_format)
-        return (
-            _config_row(shard, catalog, table, table.options, identifier_format)
-            for table in paced(catalog.tables.values(), env.maybe_yield)
-        )
+        tables = paced(catalog.tables.values(), env.maybe_yield)
+        return (_config_row(shard, catalog, table, identifier_format) for table in tables)
 
     def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:
         table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
@@ -181,28 +168,21 @@ class TableConfigTable:
             return self._parse_row(change, fields.FieldReader(change.new), table)
 
     def _parse_row(self, change: RowChange, row: fields.FieldReader, table: Table | None) -> RequestedConfig:
-        given = row.require("name")
-        with fields.error_prefix("In `name`: "):
-            name = fields.name(given, "table name")
-        config = RequestedConfig(
-            name, fields.database(row.require("db"), change.catalog, change.identifier_format).uuid
-        )
-        given = row.require("id")
-        with fields.error_prefix("In `id`: "):
-            fields.uuid(given)
-        _check_indexes(row, table)
+        name = row.read("name", fields.name, "table name")
+        database = fields.database(row.require("db"), change.catalog, change.identifier_format)
+        config = RequestedConfig(name, database.uuid)
+        row.read("id", fields.uuid)
+        if table is not None or "indexes" in row:
+            _check_indexes(row.read("indexes", fields.set_of, fields.string), table)
         if table is not None or "primary_key" in row:
-            given = row.require("primary_key")
-            with fields.error_prefix("In `primary_key`: "):
-                config.primary_key = fields.string(given)
+            config.primary_key = row.read("primary_key", fields.string)
         if table is not None or "shards" in row:
-            given = row.require("shards")
-            with fields.error_prefix("In `shards`: "):
-                config.shards = self._shards(given, change)
+            config.shards = row.read("shards", self._shards, change)
         for setting, values in SETTINGS.items():
             if table is not None or setting in row:
                 config.settings[setting] = _choice(row, setting, values)
-        _check_write_hook(row, table)
+        if table is not None or "write_hook" in row:
+            _check_write_hook(row.require("write_hook"), table)
         config.constraints = parse_constraints(change, row, table)
         row.end()
         return config
@@ -225,27 +205,15 @@ def _choice(row: fields.FieldReader, name: str, values: tuple[Any, ...]) -> Any:
     return given
 
 
-def _check_indexes(row: fields.FieldReader, table: Table | None) -> None:
-    if "indexes" not in row:
-        if table is not None:
-            raise ReqlOpFailedError("Expected a field named `indexes`.")
-        return
-    given = row.require("indexes")
-    with fields.error_prefix("In `indexes`: "):
-        names = fields.set_of(given, fields.string)
+def _check_indexes(names: set[str], table: Table | None) -> None:
     if table is None and names:
         raise ReqlOpFailedError("The `indexes` field is read-only and can't be used to create indexes.")
     if table is not None and names != set(table.indexes):
         raise ReqlOpFailedError("The `indexes` field is read-only and can't be used to create or drop indexes.")
 
 
-def _check_write_hook(row: fields.FieldReader, table: Table | None) -> None:
-    if "write_hook" not in row:
-        if table is not None:
-            raise ReqlOpFailedError("Expected a field named `write_hook`.")
-        return
-    hook = None if table is None else write_hook_row(table.write_hook)
-    if row.require("write_hook") != hook:
+def _check_write_hook(given: Any, table: Table | None) -> None:
+    if given != (None if table is None else write_hook_row(table.write_hook)):
         raise ReqlOpFailedError(
             "The `write_hook` field is read-only and can't be used to create or drop a write hook function."
         )
@@ -253,23 +221,17 @@ def _check_write_hook(row: fields.FieldReader, table: Table | None) -> None:
 
 def _check_shard(shard: Any, servers: list[ClusterServer], identifier_format: str) -> None:
     row = fields.FieldReader(shard)
-    given = row.require("replicas")
-    with fields.error_prefix("In `replicas`: "):
-        replicas = _server_set(given, servers, identifier_format)
+    replicas = row.read("replicas", _server_set, servers, identifier_format)
     if not replicas:
         raise ReqlOpFailedError("You must specify at least one replica for each shard.")
     nonvoting: set[str] = set()
     if "nonvoting_replicas" in row:
-        given = row.require("nonvoting_replicas")
-        with fields.error_prefix("In `nonvoting_replicas`: "):
-            nonvoting = _server_set(given, servers, identifier_format)
+        nonvoting = row.read("nonvoting_replicas", _server_set, servers, identifier_format)
         if not nonvoting <= replicas:
             raise ReqlOpFailedError(
                 "Every server listed in the `nonvoting_replicas` field must also appear in `replicas`."
             )
-    given = row.require("primary_replica")
-    with fields.error_prefix("In `primary_replica`: "):
-        primary = _server(given, servers, identifier_format)
+    primary = row.read("primary_replica", _server, servers, identifier_format)
     if primary.server_id not in replicas:
         raise ReqlOpFailedError(
             f"The server listed in the `primary_replica` field (`{primary.name}`) must also appear in `replicas`."

@@ -145,9 +145,8 @@ def _limit(name: str, new: Row, field: str) -> int | None:
 
 def _parse_password_object(requested: dict[str, Any]) -> tuple[str, int]:
     """(password, iterations) of the long form of a password."""
-    if "iterations" not in requested:
-        raise ReqlOpFailedError("Expected a field named `iterations`.")
-    given = requested["iterations"]
+    row = fields.FieldReader(requested)
+    given = row.require("iterations")
     try:
         iterations = d.to_int(given) if d.is_number(given) else 0
     except ReqlError:
@@ -158,9 +157,7 @@ def _parse_password_object(requested: dict[str, Any]) -> tuple[str, int]:
         )
     if iterations > MAX_ITERATIONS:
         raise ReqlOpFailedError(f"Expected `iterations` to be at most {MAX_ITERATIONS}, got {iterations}.")
-    if "password" not in requested:
-        raise ReqlOpFailedError("Expected a field named `password`.")
-    password = requested["password"]
+    password = row.require("password")
     if password.__class__ is not str:
         raise ReqlOpFailedError(f"Expected `password` to be a string, got {d.print_datum(password)}.")
     reject_unexpected_keys(set(requested) - {"iterations", "password"})
