@@ -6,9 +6,9 @@ status. A single server runs the same code as a cluster of one.
 
 import logging
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from dataclasses import replace
-from typing import Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final
 
 import orjson
 from twisted.internet.defer import Deferred
@@ -44,11 +44,13 @@ from rewinddb.server.cluster.members import (
     choose_successor,
     current_members,
     delete_foreign_members,
+    is_quorum,
     must_step_down,
     next_conf_changes,
     read_member_documents,
     role_of,
     split_address,
+    with_reported_fields,
 )
 from rewinddb.server.cluster.progress import WINDOW_S, ProgressMonitor
 from rewinddb.server.data.disk_space import Disk
@@ -57,6 +59,9 @@ from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
+
+if TYPE_CHECKING:  # the links import this module, for the servers that join through their port
+    from rewinddb.server.cluster.links import ClusterLinks
 
 log = logging.getLogger("rewinddb.server")
 
@@ -78,22 +83,6 @@ REMOVED_ERROR: Final = RewindError(
 def old_leader_silence_s(election_timeout_s: float) -> float:
     """After a leader change, the queries forwarded to the old leader fail if it sends no status for this long."""
     return max(OLD_LEADER_TIMEOUT_S, 2 * election_timeout_s)
-
-
-class Links(Protocol):
-    """The connections to the other servers (`server.cluster.links`)."""
-
-    def send_query(self, member: int, payload: bytes) -> bool:
-        """Sends a non-Raft message to a member. Returns False if there is no link."""
-
-    def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
-        """Sets the members to connect to, and closes other links."""
-
-    def refuse_as_too_old(self, member_id: int) -> None: ...
-    def is_linked(self, member: int) -> bool: ...
-    def sent_bytes(self, member: int) -> int: ...
-    def snapshot_progress(self, member: int) -> tuple[int, int] | None:
-        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
 
 
 class Cluster:
@@ -120,7 +109,7 @@ class Cluster:
         node: Node,
         replica: Replica,
         catalog: Catalog,
-        links: Links,
+        links: ClusterLinks,
         forwarder: Forwarder,
         fibers: FiberPool,
         reactor: Any,
@@ -242,30 +231,26 @@ class Cluster:
     @property
     def has_responsive_quorum(self) -> bool:
         """Whether this member and those that have reported recently are a quorum."""
-        return self._is_quorum({self.member_id, *filter(self.status_of, self._node.core.others)})
+        return is_quorum(self.conf, {self.member_id, *filter(self.status_of, self._node.core.others)})
 
     @property
     def has_staying_quorum(self) -> bool:
         """Whether the responsive members that are not stopping are a quorum."""
         others = {one for one in self._node.core.others if (status := self.status_of(one)) and not status.is_stopping}
-        return self._is_quorum(others if self.is_stopping else {self.member_id, *others})
+        return is_quorum(self.conf, others if self.is_stopping else {self.member_id, *others})
 
     def full_quorum(self) -> list[str]:
         """The names of the other members with a full disk, if the responsive ones are a quorum only with them."""
         statuses = {one: status for one in self._node.core.others if (status := self.status_of(one))}
         full = {one for one, status in statuses.items() if status.is_disk_full and one in self._documents}
         responsive = {self.member_id, *statuses}
-        is_needed = full and self._is_quorum(responsive) and not self._is_quorum(responsive - full)
+        is_needed = full and is_quorum(self.conf, responsive) and not is_quorum(self.conf, responsive - full)
         return sorted(self._documents[one].name for one in full) if is_needed else []
 
     def is_blocked_by_full_disks(self) -> bool:
         """Whether writes are refused because of the disks of other members."""
         leader = self._member_statuses.of(self.leader_id or 0)
         return (leader is not None and leader.is_disk_full) or bool(self.full_quorum())
-
-    def _is_quorum(self, members: set[int]) -> bool:
-        halves = (self.conf.voters, self.conf.voters_outgoing)
-        return all(2 * len(members.intersection(voters)) > len(voters) for voters in halves if voters)
 
     def has_known_leader(self) -> bool:
         """Whether this server has known a leader, possibly itself, since it started."""
@@ -391,10 +376,6 @@ class Cluster:
     def last_heard_ms(self, member_id: int) -> int | None:
         """Returns when a member last reported to this one, or None if it has not since this one started."""
         return self._member_statuses.heard_ms.get(member_id)
-
-    def log_malformed(self, member: int, error: Exception) -> None:
-        """Logs that a member sent something malformed."""
-        log.warning("member %d sent a malformed message: %s", member, error)
 
     # -- lifecycle
 
@@ -543,11 +524,7 @@ class Cluster:
             log.info("member %d: %s", change.member_id, change.kind.name.lower().replace("_", " "))
 
     def _check_leadership(self) -> None:
-        if (
-            self._node.leader_id is None
-            and self._node.silent_ms > LEADERLESS_AFTER_MS
-            and not self._reported_leaderless
-        ):
+        if self.leader_id is None and self._node.silent_ms > LEADERLESS_AFTER_MS and not self._reported_leaderless:
             self._reported_leaderless = True
             log.warning("the cluster has no leader: %s", leaderless_cause(self.view()))
 
@@ -688,14 +665,7 @@ class Cluster:
             )
             effects = [*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]
             self._document_update.start(self._propose, effects)
-        elif own.is_removed or reported == {
-            "address": own.address,
-            "version": own.version,
-            "features": list(own.features),
-            "about": own.about,
-        }:
-            return
-        else:
+        elif not own.is_removed and with_reported_fields(own, reported) != own:
             query = update_member(self.member_id, reported)
             self._document_update.start(self.fibers.run_task, lambda: self.run_query(query))
 

@@ -9,6 +9,7 @@ import socket
 import time
 from collections.abc import Callable, Coroutine
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 from uuid import uuid4
 
@@ -66,11 +67,9 @@ ADDRESS_ATTEMPTS: Final = 6  # attempts of an existing member to find its own ad
 def founding_proposal(directory: DataDirectory) -> ClusterProposal | None:
     """Returns the founding proposal of this directory's cluster, if this server was one of several founders."""
     proposal, identity = read_discovery_state(directory).vote.accepted, directory.identity
-    is_founder = proposal is not None and (proposal.cluster_id, proposal.id_of(identity.server_id)) == (
-        identity.cluster_id,
-        identity.member_id,
-    )
-    return proposal if is_founder else None
+    if proposal is None or proposal.cluster_id != identity.cluster_id:
+        return None
+    return proposal if proposal.id_of(identity.server_id) == identity.member_id else None
 
 
 def read_peer_key(file: str) -> bytes:
@@ -206,10 +205,9 @@ class PeerDiscovery:
         return str(uuid4()), os.urandom(SECRET_BYTES)
 
     async def _send(self, name: str, request: PeerRequest) -> PeerResponse | None:
+        timeout_s = ADMISSION_TIMEOUT_S if isinstance(request, AdmissionRequest) else RESPONSE_TIMEOUT_S
         try:
-            answer = await self._client.send(
-                name, request, ADMISSION_TIMEOUT_S if isinstance(request, AdmissionRequest) else RESPONSE_TIMEOUT_S
-            )
+            answer = await self._client.send(name, request, timeout_s)
         except REQUEST_ERRORS as error:
             self._log_problem("no response from", name, str(error) or type(error).__name__)
             return None
@@ -220,8 +218,9 @@ class PeerDiscovery:
 
     def _listener(self) -> Factory:
         no_token, peers = refusal(NO_CLUSTER), DiscoveryEndpoint(self._key, self._answer)
+        refused = partial(self._log_problem, "refused a connection from")
         return ClusterPortFactory(
-            _RefusingLinkFactory(), lambda asked: succeed(no_token), self._ports.reactor, self._refused, peers
+            _RefusingLinkFactory(), lambda _: succeed(no_token), self._ports.reactor, refused, peers
         )
 
     def _answer(self, request: bytes) -> Deferred[bytes]:
@@ -233,9 +232,6 @@ class PeerDiscovery:
             log.error("cannot write to the data directory, so this server cannot join or found a cluster: %s", error)
             answer = AdmissionRefused("it cannot write to its disk")
         return succeed(encode_peer_message(answer))
-
-    def _refused(self, address: str, problem: str) -> None:
-        self._log_problem("refused a connection from", address, problem)
 
     def _log_problem(self, what: str, address: str, problem: str) -> None:
         """Logs a problem unless it repeats the last one for that address."""

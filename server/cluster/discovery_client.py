@@ -37,7 +37,7 @@ class DiscoveryClient:
         self._tls = client_tls_context(self._settings)
 
     async def send(self, name: str, request: PeerRequest, timeout_s: float = RESPONSE_TIMEOUT_S) -> PeerResponse:
-        """Sends a request to the server at `name` and returns its response. Raises one of PROBLEMS."""
+        """Sends a request to the server at `name` and returns its response. Raises one of REQUEST_ERRORS."""
         address = split_address(name)
         if address is None:
             raise BadSetting(f"cluster.peers: {name} is not a valid address")

@@ -28,8 +28,8 @@ from rewinddb.server.cluster.discovery_protocol import (
 )
 from rewinddb.server.cluster.join_protocol import JoinRefused
 from rewinddb.server.cluster.listener import add_member
-from rewinddb.server.cluster.member_queries import delete_invitation, delete_member, insert_invitation
-from rewinddb.server.cluster.members import LEARNER
+from rewinddb.server.cluster.member_queries import delete_row, insert_row
+from rewinddb.server.cluster.members import INVITATIONS, LEARNER, MEMBERS
 
 log = logging.getLogger("rewinddb.server")
 
@@ -105,13 +105,11 @@ class DiscoveryHandler:
                 if cluster.status_of(member.member_id) is not None:
                     raise JoinRefused(f"Member {member.member_id} is still running at the address {request.address}.")
                 log.warning("member %d lost its disk: the server at its address is empty", member.member_id)
-                cluster.run_query(delete_member(member.member_id))
+                cluster.run_query(delete_row(MEMBERS, member.member_id))
                 is_learner = member.wanted == LEARNER
         invitation = secrets.token_hex(16)
-        key = secrets.token_hex(KEY_BYTES)
-        cluster.run_query(
-            insert_invitation({"id": invitation, "key": key, "hours": INVITATION_HOURS, "learner": is_learner})
-        )
+        row = {"id": invitation, "key": secrets.token_hex(KEY_BYTES), "hours": INVITATION_HOURS, "learner": is_learner}
+        cluster.run_query(insert_row(INVITATIONS, row))
         joined = add_member(cluster, self._secret, request, invitation)
-        cluster.run_query(delete_invitation(invitation))
+        cluster.run_query(delete_row(INVITATIONS, invitation))
         return Admitted(cluster.cluster_id, joined.member_id, joined.name, self._secret, joined.addresses)

@@ -96,7 +96,7 @@ class PeerSearch:
         """
         is_restored: bool | None = None if bootstrap is not None else False
         while True:
-            peer_states = await self._broadcast(StateRequest())
+            peer_states = await self.poll()
             self.address = self._own_address(peer_states)
             step = next_step(self.peer_state.server_id, self.peer_state.names, peer_states)
             if isinstance(step, StartAsFounder):
@@ -125,7 +125,7 @@ class PeerSearch:
     async def find_address(self, attempts: int) -> str:
         """Returns the name that leads to this server, or "" if `attempts` polls find none."""
         for _ in range(attempts):
-            if address := self._own_address(await self._broadcast(StateRequest())):
+            if address := self._own_address(await self.poll()):
                 return address
             await self._io.pause()
         return ""

@@ -46,7 +46,7 @@ MAX_UNIDENTIFIED: Final = 64
 INVITATION_POLL_S: Final = 0.1
 INVITATION_ATTEMPTS: Final = 20  # attempts; a new invitation may not have been applied here yet
 
-JoinResponder = Callable[[ReceivedJoinRequest], "Deferred[bytes]"]
+JoinResponder = Callable[[ReceivedJoinRequest], Deferred[bytes]]
 
 
 class DiscoveryEndpoint(NamedTuple):
@@ -112,12 +112,8 @@ class ClusterPortConnection(TwistedProtocol):
         if len(self._data) >= len(MAGIC):
             if self._data.startswith(MAGIC):
                 self._read_join_request()
-            elif self._data.startswith(PEER_MAGIC) and self._factory.peers is not None:
-                receive = partial(
-                    self._read_discovery_request,
-                    self._factory.peers,
-                    ExchangeServer(KeyExchange(self._factory.peers.key)),
-                )
+            elif self._data.startswith(PEER_MAGIC) and (peers := self._factory.peers) is not None:
+                receive = partial(self._read_discovery_request, peers, ExchangeServer(KeyExchange(peers.key)))
                 self.dataReceived = receive  # type: ignore[method-assign]
                 receive(self._data)
             else:
@@ -197,19 +193,12 @@ class ClusterPortConnection(TwistedProtocol):
 class JoinHandler:
     """Checks join requests against the applied invitations, and has the leader add the member."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        secret: bytes,
-        catalog: Catalog,
-        now_ms: Callable[[], int],
-    ) -> None:
+    def __init__(self, cluster: Cluster, secret: bytes, catalog: Catalog, now_ms: Callable[[], int]) -> None:
         """`now_ms` is the log's clock, by which invitations expire."""
         self._cluster = cluster
         self._secret = secret
         self._catalog = catalog
         self._now_ms = now_ms
-        self._fibers = cluster.fibers
 
     def answer(self, request: ReceivedJoinRequest) -> Deferred[bytes]:
         """Returns the encoded response."""
@@ -223,7 +212,7 @@ class JoinHandler:
             log.warning("refused the join request of server %s: %s", request.payload.server_id[:64], reason)
             return encode_refusal(reason)
 
-        response: Deferred[bytes] = self._fibers.run_task(lambda: self._admit(request))
+        response: Deferred[bytes] = self._cluster.fibers.run_task(lambda: self._admit(request))
         return response.addErrback(failed)
 
     def _admit(self, request: ReceivedJoinRequest) -> bytes:
@@ -243,7 +232,7 @@ class JoinHandler:
             document = STORED_INVITATIONS.get(self._catalog, invitation_id)
             if document is not None:
                 return document
-            pause(self._fibers, INVITATION_POLL_S)
+            pause(self._cluster.fibers, INVITATION_POLL_S)
         return None
 
 

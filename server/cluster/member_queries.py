@@ -8,7 +8,7 @@ import orjson
 from rewinddb.model import datum as d
 from rewinddb.model.documents import Row
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.server.cluster.members import INVITATIONS, MEMBERS
+from rewinddb.server.cluster.members import MEMBERS
 
 
 def update_member(member_id: int, fields: Mapping[str, Any]) -> bytes:
@@ -21,20 +21,12 @@ def insert_member(row: Mapping[str, Any]) -> bytes:
     return _query([int(Term.INSERT), [_table(MEMBERS), _literal(row)], {"return_changes": True}])
 
 
-def delete_member(member_id: int) -> bytes:
-    return _query([int(Term.DELETE), [[int(Term.GET), [_table(MEMBERS), member_id]]]])
-
-
-def insert_invitation(row: Mapping[str, Any]) -> bytes:
-    return insert_row(INVITATIONS, row)
-
-
 def insert_row(table: str, row: Mapping[str, Any]) -> bytes:
     return _query([int(Term.INSERT), [_table(table), _literal(row)]])
 
 
-def delete_invitation(invitation_id: str) -> bytes:
-    return _query([int(Term.DELETE), [[int(Term.GET), [_table(INVITATIONS), invitation_id]]]])
+def delete_row(table: str, key: str | int) -> bytes:
+    return _query([int(Term.DELETE), [[int(Term.GET), [_table(table), key]]]])
 
 
 def list_own_rows(table: str, identifier_format: str) -> bytes:

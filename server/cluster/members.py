@@ -121,6 +121,11 @@ def role_of(member_id: int, conf: ConfState) -> str:
     return LEARNER if member_id in (*conf.learners, *conf.learners_next) else ""
 
 
+def is_quorum(conf: ConfState, members: set[int]) -> bool:
+    halves = (conf.voters, conf.voters_outgoing)
+    return all(2 * len(members.intersection(voters)) > len(voters) for voters in halves if voters)
+
+
 @dataclass(frozen=True, slots=True)
 class LocalMember:
     """This server's identity in the cluster. `address` is its advertised host:port."""

@@ -13,8 +13,8 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.discovery_client import REQUEST_ERRORS, DiscoveryClient
 from rewinddb.server.cluster.discovery_protocol import PeerState, StateRequest
 from rewinddb.server.cluster.discovery_state import read_discovery_state, update_discovery_state
-from rewinddb.server.cluster.member_queries import delete_member
-from rewinddb.server.cluster.members import Member
+from rewinddb.server.cluster.member_queries import delete_row
+from rewinddb.server.cluster.members import MEMBERS, Member
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.data_directory import DataDirectory
 
@@ -94,7 +94,7 @@ class ScaleDownMonitor:
         cluster = self._cluster
         if not await self.is_dropped_by_all(member.address) or cluster.status_of(member.member_id) is not None:
             return
-        removal = cluster.fibers.run_task(lambda: cluster.run_query(delete_member(member.member_id)))
+        removal = cluster.fibers.run_task(lambda: cluster.run_query(delete_row(MEMBERS, member.member_id)))
         try:
             await removal.asFuture(asyncio.get_running_loop())
         except (ReqlError, RewindError) as error:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from rewinddb.consensus.messages import ConfState
 from rewinddb.server.cluster.discovery_protocol import PeerState, Wait
+from rewinddb.server.cluster.members import is_quorum
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ def recovery_step(
     foreign = {name: one for name, one in others.items() if one.cluster_id not in ("", own.cluster_id)}
     founder = next((name for name, one in foreign.items() if one.predecessor == own.cluster_id), None)
     present = {own.replica.member_id, *(replica.member_id for replica in replicas.values())}
-    if founder is None and _is_quorum(present, conf):
+    if founder is None and is_quorum(conf, present):
         return ResumeMembership("a majority of its cluster still has the data")
     if silent and not has_waited:
         return Wait(f"Waiting for {', '.join(silent)} to report whether they have data")
@@ -68,7 +69,3 @@ def recovery_step(
     if replicas[best].is_recovering:
         return Wait(f"Waiting for {best}, which founds the new cluster: its log is the newest")
     return Wait(f"{best} has a newer log than this server. Restart it with --as-new-cluster too")
-
-
-def _is_quorum(members: set[int], conf: ConfState) -> bool:
-    return all(2 * len(members & set(voters)) > len(voters) for voters in (conf.voters, conf.voters_outgoing) if voters)

@@ -10,7 +10,7 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.members import Member, role_of
 from rewinddb.server.system_tables.server_info import ClusterServer, ServerInfo, configured_server, single_server
 
-_REPORTED_FIELDS: Final = frozenset(ServerInfo.__dataclass_fields__) - {"server_id", "name"}
+_REPORTED_FIELDS: Final = [name for name in ServerInfo.__dataclass_fields__ if name not in ("server_id", "name")]
 
 
 def cluster_servers(cluster: Cluster, info: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
@@ -37,13 +37,15 @@ def cluster_servers(cluster: Cluster, info: ServerInfo, catalog: Catalog) -> lis
     return sorted(found, key=lambda server: server.server_id) or single_server(info, catalog)
 
 
+def server_details(info: ServerInfo) -> dict[str, Any]:
+    """Returns what system tables show about a server, for its member document."""
+    lists = {"argv": list(info.argv), "addresses": list(info.addresses), "advertised": list(map(list, info.advertised))}
+    return {name: getattr(info, name) for name in _REPORTED_FIELDS} | lists
+
+
 def _server_info(member: Member) -> ServerInfo:
     """Builds another server's `ServerInfo` from its member document."""
-    defaults: dict[str, Any] = dict.fromkeys(_REPORTED_FIELDS, 0) | {
-        "hostname": "",
-        "version": member.version,
-        "argv": (),
-    }
+    defaults: dict[str, Any] = dict.fromkeys(_REPORTED_FIELDS, 0) | {"hostname": "", "version": member.version}
     reported = {name: value for name, value in member.about.items() if name in _REPORTED_FIELDS}
     host = member.address.rpartition(":")[0].strip("[]")
     advertised = tuple(map(tuple, reported.pop("advertised", ())))

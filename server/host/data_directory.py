@@ -97,7 +97,8 @@ class Identity:
 class DataDirectory:
     """An open and locked data directory. `is_new` says whether it was just initialized.
 
-    `own_files` are the server's log and PID files, which may be in it without being data.
+    `own_files` are the server's log and PID files, which may be in it without being data. A child process that inherits
+    the descriptor `lock` holds the lock for as long as it lives.
     """
 
     def __init__(self, path: Path, own_files: Collection[Path] = ()) -> None:
@@ -110,7 +111,7 @@ class DataDirectory:
             self._found = self._entry_times() if self._owner else set()
             if not (self.path / "identity.json").exists():
                 refuse_foreign_files(self.path, own_files)  # before creating any file there
-            self._lock = self._take_lock()
+            self.lock = self._take_lock()
         self._open()
 
     def _open(self) -> None:
@@ -228,14 +229,9 @@ class DataDirectory:
         self._update_identity(**ids, name=name, peers=known, doubt="")
 
     @property
-    def lock(self) -> int:
-        """The lock's descriptor. A child process that inherits it holds the lock for as long as it lives."""
-        return self._lock
-
-    @property
     def number(self) -> int:
         """The inode number of the lock file, which distinguishes this directory from a copy."""
-        return os.fstat(self._lock).st_ino
+        return os.fstat(self.lock).st_ino
 
     @property
     def is_own_cluster(self) -> bool:
@@ -308,7 +304,7 @@ class DataDirectory:
     def check(self) -> None:
         """Raises FolderGone if the path no longer leads to this directory, where writes would then be lost."""
         try:
-            is_same = os.path.samestat(os.fstat(self._lock), os.stat(f"{self.path}/lock"))  # noqa: PTH116 (often)
+            is_same = os.path.samestat(os.fstat(self.lock), os.stat(f"{self.path}/lock"))  # noqa: PTH116 (often)
         except FileNotFoundError:
             is_same = (self.path / "identity.json").exists()
         if not is_same:
@@ -320,7 +316,7 @@ class DataDirectory:
     def close(self) -> None:
         """Releases the lock."""
         self.give_to_owner()
-        os.close(self._lock)
+        os.close(self.lock)
 
     def give_to_owner(self) -> None:
         """Gives the directory's owner what root has written, also in an earlier command that was killed."""

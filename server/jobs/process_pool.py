@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from multiprocessing import active_children, get_context, parent_process, resource_tracker
 from types import TracebackType
 from typing import Any
@@ -18,7 +18,7 @@ from typing import Any
 from rewinddb.model.errors import RewindError
 
 
-class ProcessPool:
+class ProcessPool(AbstractContextManager["ProcessPool"]):
     """A context manager for up to `count` processes, which start on demand and first call `initializer(*arguments)`.
 
     An exception in the block kills them. If one of them dies, the block raises RewindError, which names their `work`.
@@ -31,9 +31,6 @@ class ProcessPool:
     def submit[T](self, function: Callable[..., T], *arguments: Any) -> Future[T]:
         with _sigint_blocked():  # a submission may start a process
             return self._executor.submit(function, *arguments)
-
-    def __enter__(self) -> ProcessPool:
-        return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         with _sigint_blocked():

@@ -12,6 +12,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_connections import OpenConnection
 from rewinddb.reql.context.env import Env
 from rewinddb.server.monitoring.calling_query import FindCaller
+from rewinddb.server.monitoring.jobs_table import may_see
 from rewinddb.server.system_tables import Row, RowChange, SystemTable, SystemTables
 from rewinddb.server.system_tables.table import PerMember
 
@@ -42,7 +43,7 @@ def connections_table(
         server = system.own(env.data.catalog).identifier(identifier_format)
         for process in processes:
             for connection in process.connections(key):
-                if _may_see(env, connection.user):
+                if may_see(env, connection.user):
                     yield {
                         "id": connection.connection_id,
                         "user": connection.user,
@@ -68,9 +69,5 @@ def connections_table(
             any(process.close(change.key) for process in processes)
         return None
 
-    per_member = PerMember(is_visible=lambda env, row: _may_see(env, row["user"]), is_caller=is_caller)
+    per_member = PerMember(is_visible=lambda env, row: may_see(env, row["user"]), is_caller=is_caller)
     return SystemTable(CONNECTIONS, rows, row, write, per_member=per_member)
-
-
-def _may_see(env: Env, user: str) -> bool:
-    return env.permissions is None or user == env.user

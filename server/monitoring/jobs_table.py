@@ -86,7 +86,7 @@ class JobsTable:
 
     def definition(self) -> SystemTable:
         per_member = PerMember(
-            is_visible=lambda env, row: _may_see(env, row["info"].get("user")),
+            is_visible=lambda env, row: may_see(env, row["info"].get("user")),
             is_caller=self._is_caller,
             merge=_merge_servers,
             without_duplicates=_each_query_once,
@@ -107,7 +107,7 @@ class JobsTable:
         servers = [self._system.own(env.data.catalog).identifier(identifier_format)]
         for queries in self._queries:
             for query in queries.running(query_id):
-                if _may_see(env, query.user):
+                if may_see(env, query.user):
                     env.maybe_yield()
                     yield dict(_query_row(query, servers))
         if env.permissions is None:
@@ -158,7 +158,7 @@ class JobsTable:
         return None
 
 
-def _may_see(env: Env, user: str | None) -> bool:
+def may_see(env: Env, user: str | None) -> bool:
     return env.permissions is None or user == env.user
 
 

@@ -74,20 +74,12 @@ class ServerCollector(Collector):
         yield _gauge("is_leader", "Whether this server is the leader.", int(node.is_leader))
         yield _gauge("indexes_in_construction", "Secondary indexes being built.", len(machine.builds.waiting))
         atomic = self._context.replica.transactions.counters
-        yield CounterMetricFamily(
-            "rewinddb_atomic_attempts", "Attempts of atomic queries, including retries.", value=atomic.attempts
+        yield _counter("atomic_attempts", "Attempts of atomic queries, including retries.", atomic.attempts)
+        yield _counter(
+            "atomic_conflicts", "Attempts of atomic queries that another write invalidated.", atomic.conflicts
         )
-        yield CounterMetricFamily(
-            "rewinddb_atomic_conflicts",
-            "Attempts of atomic queries that another write invalidated.",
-            value=atomic.conflicts,
-        )
-        yield CounterMetricFamily(
-            "rewinddb_atomic_aborts", "Atomic queries that failed and wrote nothing.", value=atomic.aborts
-        )
-        yield CounterMetricFamily(
-            "rewinddb_atomic_reservations", "Atomic queries that made other writers wait.", value=atomic.reservations
-        )
+        yield _counter("atomic_aborts", "Atomic queries that failed and wrote nothing.", atomic.aborts)
+        yield _counter("atomic_reservations", "Atomic queries that made other writers wait.", atomic.reservations)
         for name, value in machine.engine.sizes().items():
             yield _gauge(f"storage_{name}", f"RocksDB: {name.replace('_', ' ')}.", value)
         yield from self._integrity_metrics()
@@ -139,9 +131,7 @@ class HealthCollector(Collector):
         yield _gauge("disk_size_bytes", "Size of the disk of the data directory.", disk.disk_bytes)
         lag_s = stalls.longest_ms() / 1000
         yield _gauge("loop_lag_seconds", "The longest event loop stall in the last minute.", lag_s)
-        yield CounterMetricFamily(
-            "rewinddb_loop_stalls", "Event loop stalls longer than 50 ms.", value=stalls.long_stall_count
-        )
+        yield _counter("loop_stalls", "Event loop stalls longer than 50 ms.", stalls.long_stall_count)
         yield from self._cluster_metrics()
         kinds = Counter((issue.kind, str(issue.is_critical).lower()) for issue in self._issues())
         issues = GaugeMetricFamily("rewinddb_issues", "Rows of current_issues.", labels=["type", "critical"])
@@ -176,6 +166,10 @@ class HealthCollector(Collector):
                 if row["lag_entries"] is not None:
                     lag.add_metric([member.name], row["lag_entries"])
         yield from (up, lag)
+
+
+def _counter(name: str, text: str, value: float) -> CounterMetricFamily:
+    return CounterMetricFamily(f"rewinddb_{name}", text, value=value)
 
 
 def _gauge(name: str, text: str, value: float) -> GaugeMetricFamily:

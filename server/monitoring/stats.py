@@ -117,7 +117,7 @@ class StatsTable:
         storage = None
         for table in paced(tables, maybe_yield):
             if table is not None:
-                storage = storage or self._storage()
+                storage = storage or _StorageSizes(self._sizes(), self._shares())
                 found[table.uuid] = self._table(table, storage)
         return found
 
@@ -146,9 +146,6 @@ class StatsTable:
             "query_engine": {**_docs_per_sec([rates]), **_docs_total([rates])},
             "storage_engine": storage.of(table.table_id, rates),
         }
-
-    def _storage(self) -> _StorageSizes:
-        return _StorageSizes(self._sizes(), self._shares())
 
     # -- rows
 

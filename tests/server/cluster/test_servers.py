@@ -7,8 +7,7 @@ from rewinddb.consensus.messages import ConfState
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.server.cluster.members import LEARNER, Member
-from rewinddb.server.cluster.servers import cluster_servers
-from rewinddb.server.cluster.service import server_details
+from rewinddb.server.cluster.servers import cluster_servers, server_details
 from rewinddb.server.system_tables import ServerInfo
 
 SITE = ServerInfo("id-1", "one", "host1", "v", 7, ("a",), 1.0, 2.0, 3, 4, 5, ("10.0.0.1",))
