@@ -1,8 +1,9 @@
 """This cluster's side of the comparison before a cutover or a rollback."""
 
 from collections.abc import Mapping
-from typing import Final, Protocol
+from typing import Final
 
+from rewinddb.backup.service.restore.writing import PipelinedData
 from rewinddb.dump.stored_functions import hook_blob, index_blob
 from rewinddb.migration.cutover.worker.inventory import EVERYTHING, Grants, IndexEntry, Inventory, TableEntry, UserEntry
 from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
@@ -19,15 +20,8 @@ SHARED_SYSTEM_NAMES: Final = {
 """By UUID: the system database, and those of its tables that RethinkDB has too."""
 
 
-class LocalData(Protocol):
-    @property
-    def catalog(self) -> Catalog: ...
-    def count(self, table_id: int) -> int: ...
-    def index_ready(self, index_id: int) -> bool: ...
-
-
 def local_inventory(
-    data: LocalData, source_ids: Mapping[int, str], users: Mapping[str, User], replicas: int
+    data: PipelinedData, source_ids: Mapping[int, str], users: Mapping[str, User], replicas: int
 ) -> Inventory:
     """Describes this cluster.
 

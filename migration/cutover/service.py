@@ -45,7 +45,6 @@ from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.connection import Connection
 from rewinddb.reql.context.permissions import ADMIN
-from rewinddb.server.cluster.members import Member
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
@@ -86,7 +85,7 @@ class CutoverService:
             now_ms=server.log_time.now_ms,
             applied_index=lambda: server.node.applied_index,
             address=lambda: f"{system.server_info.hostname}:{system.server_info.driver_port}",
-            server_count=lambda: len(self._members()),
+            server_count=lambda: len(server.cluster.members),
             system_tables=system.all_names,
         )
         self.reverse_replication = ReverseReplicationService(
@@ -179,11 +178,8 @@ class CutoverService:
         now_s = self._context.now_ms() / 1000
         return [one for status in self._replication.statuses() for one in checks.replication_problems(status, now_s)]
 
-    def _members(self) -> list[Member]:
-        return list(self._server.cluster.members.values())
-
     def _member_problems(self) -> Iterator[Problem]:
-        for member in self._members():
+        for member in self._server.cluster.members.values():
             if self._server.cluster.status_of(member.member_id) is None:
                 problem = f"Server {member.name} does not respond."
                 yield Problem.fatal(problem, "Start it, or remove it from the cluster.")

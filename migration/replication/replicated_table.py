@@ -133,8 +133,6 @@ class ReplicationProgress:
     def remaining_s(self, tables: Mapping[str, ReplicatedTable]) -> int | None:
         """The time until these tables are scanned at the current rate, or None if there is no rate yet."""
         scanning = {key: table for key, table in tables.items() if table.merge is not None and table.since_ms is None}
-        rows = sum(
-            max(table.rows - table.merge.rows_checked, 0) for table in scanning.values() if table.merge is not None
-        )
+        rows = sum(max(one.rows - one.merge.rows_checked, 0) for one in scanning.values() if one.merge is not None)
         rate = sum(map(self.rows_per_s, scanning))
         return round(rows / rate) if rate else None if rows else 0

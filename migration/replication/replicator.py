@@ -28,7 +28,7 @@ from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.address import replication_origin
 from rewinddb.migration.replication.worker.comparison import TableComparison
 from rewinddb.migration.replication.worker.merge import TableMerge
-from rewinddb.migration.replication.worker.messages import ReplicationCommand, ReplicationEvent, SourceCatalog
+from rewinddb.migration.replication.worker.messages import Read, ReplicationCommand, ReplicationEvent, SourceCatalog
 from rewinddb.migration.replication.worker.outbox import unpack_changes, unpack_read_items
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
@@ -322,16 +322,9 @@ class Replicator:
         self, event: messages.FeedEvent, table: ReplicatedTable, merge: TableMerge, table_id: int
     ) -> None:
         if isinstance(event, messages.RangeEnd):
+            full_speed = table.name in self._loaded
             for request in merge.on_range_end(event.rows, event.last):
-                self._send(
-                    messages.Read(
-                        event.table,
-                        table.feed,
-                        is_comparison=False,
-                        request=request,
-                        full_speed=table.name in self._loaded,
-                    )
-                )
+                self._send(Read(event.table, table.feed, is_comparison=False, request=request, full_speed=full_speed))
         elif isinstance(event, messages.ReadItems):
             self._writer.write(table_id, merge.on_rows(unpack_read_items(event.data)))
         elif isinstance(event, messages.RowBlock):
@@ -378,7 +371,7 @@ class Replicator:
             return
         for _, _, key, table, merge in sorted(scanning, key=lambda item: item[:3]):
             while in_flight < MAX_READS_IN_FLIGHT and (request := merge.next_request()) is not None:
-                self._send(messages.Read(key, table.feed, is_comparison=False, request=request))
+                self._send(Read(key, table.feed, is_comparison=False, request=request))
                 in_flight += 1
 
     # -- comparisons, which run while no table is being scanned
@@ -408,7 +401,7 @@ class Replicator:
             return
         for key, table, comparison in comparing:
             if (request := comparison.next_request()) is not None:
-                self._send(messages.Read(key, table.feed, is_comparison=True, request=request))
+                self._send(Read(key, table.feed, is_comparison=True, request=request))
                 return
 
     def _on_comparison_read(self, event: messages.ReadEvent, table: ReplicatedTable, merge: TableMerge) -> None:
@@ -419,11 +412,8 @@ class Replicator:
                 table.comparison = None
             return
         if isinstance(event, messages.RangeEnd):
-            self._send(
-                messages.Read(
-                    event.table, table.feed, is_comparison=True, request=comparison.on_range_end(event.rows, event.last)
-                )
-            )
+            request = comparison.on_range_end(event.rows, event.last)
+            self._send(Read(event.table, table.feed, is_comparison=True, request=request))
         elif isinstance(event, messages.ReadItems):
             comparison.on_rows(unpack_read_items(event.data))
         else:

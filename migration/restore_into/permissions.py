@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from rewinddb.dump.driver_client import DriverSession, PermissionDenied, r
+from rewinddb.migration.cutover.worker.inventory import grants_by_user, is_granted
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName
 from rewinddb.reql.context.permissions import ADMIN
@@ -25,14 +26,8 @@ def missing_permissions(session: DriverSession, needs: Iterable[Need]) -> list[N
         rows = session.run("list permissions", r.db(SYSTEM_DATABASE).table("permissions").filter({"user": user}))
     except PermissionDenied:
         return [("read", SYSTEM_DATABASE, "permissions")]
-    by_scope = {tuple(row[part] for part in ("database", "table") if part in row): row["permissions"] for row in rows}
-
-    def is_granted(permission: str, *scope: str) -> bool:
-        widest = 1 if scope[:1] == (SYSTEM_DATABASE,) else 0  # global permissions do not cover system tables
-        grants = (by_scope.get(scope[:length], {}) for length in range(len(scope), widest - 1, -1))
-        return next((bool(grant[permission]) for grant in grants if permission in grant), False)
-
-    return [need for need in dict.fromkeys(needs) if not is_granted(*need)]
+    grants = grants_by_user(rows).get(user, {})
+    return [need for need in dict.fromkeys(needs) if not is_granted(grants, need[0], ".".join(need[1:]))]
 
 
 def require_permissions(session: DriverSession, needs: Iterable[Need]) -> None:

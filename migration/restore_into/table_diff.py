@@ -12,7 +12,7 @@ from rewinddb.model.row_digests import KeyDigests, differing
 RANGE_ROWS: Final = 2000
 
 
-class DigestSource(Protocol):
+class RowSource(Protocol):
     """One of the two tables."""
 
     def versions(self, after: bytes | None, upto: bytes | None, limit: int) -> KeyDigests:
@@ -20,10 +20,6 @@ class DigestSource(Protocol):
 
     def digests_of(self, keys: Sequence[bytes]) -> KeyDigests:
         """Returns the versions of those rows that exist."""
-
-
-class RowSource(DigestSource, Protocol):
-    """The source table, at the recovery target."""
 
     def rows(self, keys: Sequence[bytes]) -> list[bytes]:
         """Returns the JSON texts of these rows, in any order."""
@@ -48,8 +44,8 @@ class RangeDiff:
 
 
 def diff_ranges(
-    past: DigestSource,
-    target_table: DigestSource,
+    past: RowSource,
+    target_table: RowSource,
     after: bytes | None = None,
     upto: bytes | None = None,
     rows: int = RANGE_ROWS,
@@ -69,7 +65,7 @@ def diff_ranges(
         after = end
 
 
-def diff_keys(past: DigestSource, target_table: DigestSource, keys: Sequence[bytes]) -> RangeDiff:
+def diff_keys(past: RowSource, target_table: RowSource, keys: Sequence[bytes]) -> RangeDiff:
     """Returns the changes for individual rows. A row that did not exist in the source is left alone."""
     source = dict(past.digests_of(keys))
     target = dict(target_table.digests_of(list(source)))

@@ -165,17 +165,12 @@ class SourceJobs:
         states: ReplicaStates = env.fibers.wait(Deferred.fromCoroutine(judge()))
         if env.permissions is None:
             return states
-        return ReplicaStates(
-            [
-                replace(
-                    one,
-                    placement=one.placement
-                    and replace(one.placement, grants=None, database_grants=None, accounts=None),
-                )
-                for one in states.tables
-                if _may_read(env, one)
-            ]
-        )
+        return ReplicaStates([_without_grants(one) for one in states.tables if _may_read(env, one)])
+
+
+def _without_grants(state: ReplicaState) -> ReplicaState:
+    placement = state.placement and replace(state.placement, grants=None, database_grants=None, accounts=None)
+    return replace(state, placement=placement)
 
 
 def _may_read(env: Env, state: ReplicaState) -> bool:

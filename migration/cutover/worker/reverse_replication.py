@@ -6,9 +6,10 @@ starts another, which retries the same entry.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, Final
+from functools import partial
+from typing import Final
 
 from rethinkdb.errors import ReqlError
 
@@ -172,7 +173,8 @@ class ReverseReplication:
             results = []
             try:
                 if rows:
-                    results.append(run_with_rows(session.connection, self._insert_into(table), rows, **RAW_FORMATS))
+                    insert = partial(table.term.insert, conflict="replace", **self._options)
+                    results.append(run_with_rows(session.connection, insert, rows, **RAW_FORMATS))
                 if keys:
                     delete = rows_with_keys(table.term, keys).delete(**self._options)
                     results.append(delete.run(session.connection, **RAW_FORMATS))
@@ -181,6 +183,3 @@ class ReverseReplication:
             for result in results:
                 if result["errors"]:
                     raise ToolFailed(f"{table.label} refuses rows: {result['first_error']}")
-
-    def _insert_into(self, table: SourceTable) -> Callable[[str], Any]:
-        return lambda placeholder: table.term.insert(placeholder, conflict="replace", **self._options)

@@ -200,9 +200,8 @@ class RangeReader:
         self._range_rows = request.rows
         if (last := estimator.guess(after)) is None:
             rest = rows_between(feed.query(), request.after, None)
-            last = (
-                rest.order_by(index=key).nth(request.rows - 1)[key].default(None).run(self._connection, **RAW_FORMATS)
-            )
+            last_key = rest.order_by(index=key).nth(request.rows - 1)[key].default(None)
+            last = last_key.run(self._connection, **RAW_FORMATS)
             if last is None:
                 return rest.count().run(self._connection), None
             estimator.measured(after, last)
