@@ -8,7 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
 from typing import Any, Final
 from uuid import uuid4
@@ -46,7 +46,7 @@ class JobFailed(ToolFailed):
         self.row = row
 
 
-class AdminClient:
+class AdminClient(AbstractContextManager["AdminClient"]):
     """One connection to a server's system tables, closed on leaving the `with` block. Methods raise ToolFailed.
 
     `options` are run options for every query, such as `read_mode`.
@@ -55,9 +55,6 @@ class AdminClient:
     def __init__(self, server: ConnectionParams, **options: str) -> None:
         self._server = server
         self._session = DriverSession(server, {**RAW_FORMATS, **options})
-
-    def __enter__(self) -> AdminClient:
-        return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Adds a suggestion to an error about an unknown table, whichever command has raised it."""

@@ -35,10 +35,7 @@ def lines() -> Iterator[str]:
     yield from HEADER.format(done=len(done), all=len(known)).splitlines()
     missing = [term.name.lower() for term in known if int(term) not in TERMS]
     if missing:
-        yield ""
-        yield "## Not implemented"
-        yield ""
-        yield _code_list(missing)
+        yield from ("", "## Not implemented", "", _code_list(missing))
     yield from _table("Deterministic terms", [spec for spec in done if spec.determinism == ALWAYS])
     yield from _table("Other terms", [spec for spec in done if spec.determinism != ALWAYS])
 

@@ -17,16 +17,15 @@ from rewinddb.cli.click_classes import PathArgument, SectionedCommand
 from rewinddb.cli.options import (
     archive_options,
     client_options,
-    clients_option,
     export_option,
     import_option,
     load_options,
-    outdated_option,
     parse_delimiter,
     parse_field_names,
     parse_table_option,
     pop_connection_params,
     pop_load_options,
+    read_options,
     rename_option,
     same_server,
     table_option,
@@ -47,8 +46,7 @@ def _finish(output: Output, lines: Sequence[str], **document: Any) -> NoReturn:
 @click.command(cls=SectionedCommand, epilog=_EXIT_CODES)
 @archive_options
 @click.option("--temp-dir", type=PathArgument(file_okay=False), help="With -f -: buffer directory.")
-@clients_option(3, "Number of tables read in parallel.")
-@outdated_option
+@read_options
 @client_options
 def dump(
     file: str | None,
@@ -175,8 +173,7 @@ def restore(
 @click.option("--fields", metavar="FIELD,...", help="Only these fields; required for CSV.")
 @click.option("--delimiter", metavar="CHARACTER", help="CSV field delimiter; '\\t' is a tab. [,]")
 @click.option("--spreadsheet", is_flag=True, help="Escape CSV values that a spreadsheet would run as formulas.")
-@clients_option(3, "Number of tables read in parallel.")
-@outdated_option
+@read_options
 @client_options
 def export(
     directory: Path | None,

@@ -46,20 +46,9 @@ def combine(*options: Decorator) -> Decorator:
 
 
 file_option = partial(click.option, type=PathArgument(), metavar="FILE")
-quiet_option = click.option(
-    "-q", "--quiet", cls=SectionOption, section=GENERAL, is_flag=True, is_eager=True, help="Print errors only."
-)
-json_option = click.option(
-    "--json",
-    "as_json",
-    cls=SectionOption,
-    section=GENERAL,
-    is_flag=True,
-    is_eager=True,
-    help="Print one JSON document instead of text.",
-)
-
-
+_output_flag = partial(click.option, cls=SectionOption, section=GENERAL, is_flag=True, is_eager=True)
+quiet_option = _output_flag("-q", "--quiet", help="Print errors only.")
+json_option = _output_flag("--json", "as_json", help="Print one JSON document instead of text.")
 output_options = combine(quiet_option, json_option)
 
 
@@ -109,16 +98,16 @@ client_options = combine(
 _POSITIVE: Final = click.IntRange(1)
 load_options = combine(
     click.option("--clients", type=_POSITIVE, default=8, help="Number of parallel connections. [8]"),
-    click.option("--hard-durability", is_flag=True, help="No effect: writes are always hard."),
+    click.option("--hard-durability", is_flag=True, expose_value=False, help="No effect: writes are always hard."),
     click.option("--force", is_flag=True, help="Load into existing tables too, replacing rows."),
     click.option("--keep-partial", is_flag=True, help="On failure, keep the partly loaded tables."),
     click.option("--no-secondary-indexes", is_flag=True, help="Do not create secondary indexes."),
     click.option("--shards", type=_POSITIVE, help="Shards of created tables. [1]"),
     click.option("--replicas", type=_POSITIVE, help="Replicas of created tables. [1]"),
     click.option("--batch-size", type=_POSITIVE, default=None, hidden=True),
-    click.option("--writers-per-table", type=_POSITIVE, default=None, hidden=True),
+    click.option("--writers-per-table", type=_POSITIVE, expose_value=False, hidden=True),
     click.option("--max-document-size", type=_POSITIVE, default=None, help="Maximum row size in bytes. [128 MiB]"),
-    click.option("--max-nesting-depth", type=_POSITIVE, default=None, help="Ignored; the limit is 900."),
+    click.option("--max-nesting-depth", type=_POSITIVE, expose_value=False, help="Ignored; the limit is 900."),
 )
 
 
@@ -229,14 +218,7 @@ def pop_load_options(flags: dict[str, Any]) -> dict[str, Any]:
     for flag, name in (("batch_size", "batch_rows"), ("max_document_size", "row_bytes_max")):
         if (value := flags.pop(flag)) is not None:
             loading[name] = value
-    flags.pop("hard_durability")
-    flags.pop("writers_per_table")
-    flags.pop("max_nesting_depth")
     return loading
-
-
-def clients_option(default: int, text: str) -> Decorator:
-    return click.option("--clients", type=click.IntRange(1), default=default, help=f"{text} [{default}]")
 
 
 def table_option(*other_names: str, kind: TableType | None = None) -> Decorator:
@@ -263,7 +245,10 @@ def table_argument(name: str, metavar: str, *, nargs: int = 1, kind: TableType =
 
 export_option = partial(table_option, "-e", "--export")
 import_option = partial(table_option, "-i", "--import")
-outdated_option = click.option("--read-outdated", is_flag=True, help="Read this server's own data, without a quorum.")
+read_options = combine(
+    click.option("--clients", type=_POSITIVE, default=3, help="Number of tables read in parallel. [3]"),
+    click.option("--read-outdated", is_flag=True, help="Read this server's own data, without a quorum."),
+)
 
 
 rename_option = click.option(

@@ -21,19 +21,7 @@ SORT_FIELDS: Final = {
     "read": "rows_read",
     "errors": "errors",
 }
-_HEADER: Final = (
-    "CALLS",
-    "TOTAL MS",
-    "MEAN MS",
-    "MAX MS",
-    "READ",
-    "RETURNED",
-    "ERRORS",
-    "INDEX",
-    "USER",
-    "DB",
-    "QUERY",
-)
+_HEADER: Final = ("CALLS", "TOTAL MS", "MEAN MS", "MAX MS", "READ", "RETURNED", "ERRORS", "INDEX", "USER", "DB")
 
 
 @click.command("queries", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -60,11 +48,11 @@ def _format(rows: list[Row], count: int, width: int | None) -> Iterator[str]:
         yield "No query has been recorded."
         return
     cells = list(map(_cells, rows))
-    lines = format_table(_HEADER, cells)
+    lines = format_table((*_HEADER, "QUERY"), ([*line, row["query"]] for line, row in zip(cells, rows, strict=True)))
     if width is None or fits_width(lines, width):
         yield from lines
     else:
-        header, *lines = format_table(_HEADER[:-1], (line[:-1] for line in cells))
+        header, *lines = format_table(_HEADER, cells)
         yield from wrap_hanging(header, width)
         for line, row in zip(lines, rows, strict=True):
             yield from (*wrap_hanging(line, width), *wrap_indented(row["query"], width))
@@ -81,4 +69,4 @@ def _cells(row: Row) -> list[str]:
     times = (f"{row[field] * 1000:,.2f}" for field in ("total_sec", "mean_sec", "max_sec"))
     counts = (f"{row[field]:,}" for field in ("rows_read", "rows_returned", "errors"))
     index = row["index"] or ("advised" if row["advice"] else "")
-    return [f"{row['calls']:,}", *times, *counts, index, row["user"], row["db"], row["query"]]
+    return [f"{row['calls']:,}", *times, *counts, index, row["user"], row["db"]]

@@ -123,11 +123,10 @@ def restore_point_in_time(
                 output, vault_args, server, to, data_dir, image=image, history=history, dry_run=flags["dry_run"]
             )
         parse_recovery_target(to, now_ms())  # only to validate it: a relative time counts from the server's clock
+        selection = RepairSelection.from_arguments(tables=flags["selected"], where=flags["where"])
         request = {
             "to": to,
-            **RepairSelection.from_arguments(tables=flags["selected"], where=flags["where"]).as_fields(
-                has_databases=True
-            ),
+            **selection.as_fields(has_databases=True),
             "as": _parse_renames(flags["renames"], flags["selected"]),
             **{name: flags[name] for name in (*AFFIXES, "replace", "dry_run")},
         }
@@ -217,17 +216,8 @@ def _restore_into_server(
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
-        output.done(
-            [
-                *row["lines"],
-                *previews,
-                *_format_method(row, "would be"),
-                *format_left_rows(row),
-                *notes,
-                *format_disk_estimate(row),
-            ],
-            row,
-        )
+        method, left = _format_method(row, "would be"), format_left_rows(row)
+        output.done([*row["lines"], *previews, *method, *left, *notes, *format_disk_estimate(row)], row)
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",

@@ -392,9 +392,8 @@ def format_options_table() -> Iterator[str]:
     for option in _TABLE:
         names = f"{option.short}, {option.name}" if option.short else option.name
         equivalent = f"no effect: {option.equivalent}" if option.handle is _no_effect else option.equivalent
-        yield f"| `{names}{f' {option.metavar}' if option.metavar else ''}` | {equivalent} |".replace(
-            "|auto`", "\\|auto`"
-        )
+        usage = f"{names} {option.metavar}".rstrip().replace("|", "\\|")
+        yield f"| `{usage}` | {equivalent} |"
 
 
 _CREATE_OPTIONS: Final = frozenset(

@@ -7,7 +7,6 @@ import sys
 import threading
 import time
 from collections.abc import Iterable
-from types import TracebackType
 from typing import TYPE_CHECKING
 
 from rewinddb.model.escaping import escape_line
@@ -51,9 +50,7 @@ class ProgressBar:
             self._task = self._progress.add_task(escape_line(self._title), total=self._total_parts, rows=0, rate=0.0)
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *error: object) -> None:
         self.stop()
 
     def stop(self) -> None:

@@ -19,13 +19,13 @@ from rewinddb.cli.dump import dump, export, import_, index_rebuild, restore
 from rewinddb.cli.options import (
     archive_options,
     client_options,
-    clients_option,
     load_options,
     parse_delimiter,
     parse_field_names,
     parse_table_option,
     pop_connection_params,
     pop_load_options,
+    read_options,
 )
 from rewinddb.dump import progress
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
@@ -152,9 +152,9 @@ def test_option_value_parsers() -> None:
 
 
 def test_archive_options() -> None:
-    command = echoing_command(archive_options, clients_option(3, "Tables read at the same time."))
+    command = echoing_command(archive_options, read_options)
     usual = {"file": None, "selected": (), "overwrite_file": False, "compress": None, "level": None}
-    usual |= {"threads": core_count(), "clients": 3}
+    usual |= {"threads": core_count(), "clients": 3, "read_outdated": False}
     assert literal_eval(CliRunner().invoke(command, []).output) == usual
     flags = [
         "-f",
@@ -181,6 +181,7 @@ def test_archive_options() -> None:
         "level": 22,
         "threads": 1,
         "clients": 1,
+        "read_outdated": False,
     }
 
 
