@@ -44,7 +44,7 @@ def test_alertmanager_has_one_alert_across_severity_changes(run, tmp_path):
         return AlertService(
             stores[-1],
             duty=lambda: Duty(is_leader=True),
-            issues=lambda: issues,
+            current_issues=lambda: issues,
             targets=lambda: targets,
             source=lambda: AlertSource("a", cluster_id),
             send=lambda *arguments: maybeDeferred(send, *arguments),

@@ -9,6 +9,7 @@ Any error ends the replicator. Its successor resynchronizes every table.
 import logging
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Any, Final, Protocol
 
@@ -57,6 +58,7 @@ class ReplicaData(PipelinedData, Protocol):
     def admission(self) -> WriteAdmission: ...
 
 
+@dataclass(eq=False, repr=False)
 class Replicator:
     """Lives as long as one worker, which `supervisor` runs.
 
@@ -73,19 +75,17 @@ class Replicator:
         scan_arrivals: Grows while the scan of any table proceeds.
     """
 
-    def __init__(
-        self,
-        source: SourceDocument,
-        *,
-        data: ReplicaData,
-        scan: Scan,
-        fibers: FiberPool,
-        supervisor: Supervisor[ReplicationEvent, ReplicationCommand],
-        seconds: MonotonicClock,
-        now_ms: Callable[[], int],
-        record_proofs: Callable[[], None],
-    ) -> None:
-        self.source = source
+    source: SourceDocument
+    _: KW_ONLY
+    data: ReplicaData
+    scan: Scan
+    fibers: FiberPool
+    supervisor: Supervisor[ReplicationEvent, ReplicationCommand]
+    seconds: MonotonicClock
+    now_ms: Callable[[], int]
+    record_proofs: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self.tables: dict[str, ReplicatedTable] = {}
         self.requests = SourceRequests(self._send)
         self.is_throttled = False
@@ -94,16 +94,9 @@ class Replicator:
         self.scan_arrivals = 0
         self.loading: Collection[str] = ()
         self._loaded: Collection[str] = ()
-        self._record_proofs = record_proofs
-        self._ticked_s = seconds()
-        self._data = data
-        self._scan = scan
-        self._fibers = fibers
-        self._supervisor = supervisor
-        self._seconds = seconds
-        self._now_ms = now_ms
-        self._origin = replication_origin(source.url)
-        self._writer = RowWriter(data, fibers, self._origin)
+        self._ticked_s = self.seconds()
+        self._origin = replication_origin(self.source.url)
+        self._writer = RowWriter(self.data, self.fibers, self._origin)
         self._queue: deque[ReplicationEvent | Callable[[], None]] = deque()
         self._is_busy = False
         self._catalog: SourceCatalog | None = None  # the last one that was applied
@@ -121,10 +114,10 @@ class Replicator:
             self.requests.fail(reason)
             self._queue.clear()
             for table in self.tables.values():
-                table.lose_feed(self._seconds())
+                table.lose_feed(self.seconds())
 
     def tick(self) -> None:
-        now_s = self._seconds()
+        now_s = self.seconds()
         copied = {key: table.proofs for key, table in self.tables.items() if table.is_copied}
         has_stalled = now_s - self._ticked_s > TICK_S + TIMELY_S
         self.request_proofs(copied if has_stalled else due_proofs(copied, now_s))
@@ -132,8 +125,8 @@ class Replicator:
         for table in self.tables.values():
             if table.proofs.check_overdue(now_s):
                 table.since_ms, table.feed_error = None, LAGGING
-        if self._seconds() >= self._expire_missing_s:
-            self._expire_missing_s = self._seconds() + EXPIRE_MISSING_S
+        if self.seconds() >= self._expire_missing_s:
+            self._expire_missing_s = self.seconds() + EXPIRE_MISSING_S
             for table in self.tables.values():
                 if table.merge is not None:
                     table.merge.expire_missing()
@@ -172,7 +165,7 @@ class Replicator:
         A table that is still being copied requests its proof afterwards.
         """
         self._barriers += 1
-        due_s = min(self._seconds(), self._ticked_s + TICK_S)  # changes also wait while this server stalls
+        due_s = min(self.seconds(), self._ticked_s + TICK_S)  # changes also wait while this server stalls
         copied = [key for key in keys if self.tables[key].unbroken_ms is not None]
         for key in copied:
             self.tables[key].proofs.request(self._barriers, due_s)
@@ -197,7 +190,7 @@ class Replicator:
 
     def _send(self, command: ReplicationCommand) -> None:
         if self.failure is None:  # otherwise the supervisor may be running a successor's worker
-            self._supervisor.send(command)
+            self.supervisor.send(command)
 
     # -- the event queue
 
@@ -215,7 +208,7 @@ class Replicator:
     def _schedule(self) -> None:
         if self._queue and not self._is_busy:
             self._is_busy = True
-            self._fibers.run_task(self._drain_queue).addCallbacks(self._on_drained, self._on_error)
+            self.fibers.run_task(self._drain_queue).addCallbacks(self._on_drained, self._on_error)
 
     def _on_drained(self, result: None) -> None:
         self._is_busy = False
@@ -227,22 +220,22 @@ class Replicator:
         if not is_expected:
             log.error("replication failed unexpectedly: %s", failure.getTraceback())
         if self.failure is None:
-            self._supervisor.fail(str(error) if is_expected else f"{type(error).__name__}: {error}")
+            self.supervisor.fail(str(error) if is_expected else f"{type(error).__name__}: {error}")
 
     def _drain_queue(self) -> None:
         """Runs in a fiber, which is the only one that may write to the replicas."""
-        self._data.admission.exempt_fiber = self._fibers.current
+        self.data.admission.exempt_fiber = self.fibers.current
         try:
             while self._queue:
                 self._handle(self._queue.popleft())
                 if self._unacknowledged_bytes >= (ACK_BYTES if self._queue else 1):
                     self._send(messages.Acknowledge(self._unacknowledged_bytes))
                     self._unacknowledged_bytes = 0
-                self._fibers.maybe_yield()
+                self.fibers.maybe_yield()
                 while not self._queue and self._writer.wait_oldest():
                     pass  # one entry at a time, so that a new event need not wait for the disk
         finally:
-            self._data.admission.exempt_fiber = None
+            self.data.admission.exempt_fiber = None
 
     def _handle(self, item: ReplicationEvent | Callable[[], None]) -> None:
         if isinstance(item, messages.Changes | messages.ReadItems | messages.RowBlock):
@@ -267,7 +260,7 @@ class Replicator:
             table.merge = TableMerge(self._local_rows(table_id), self._digest)
             table.feed, table.rows = event.feed, event.estimated_rows
         elif isinstance(event, messages.FeedClosed):
-            table.lose_feed(self._seconds())
+            table.lose_feed(self.seconds())
             table.feed_error = table.feed_error or event.reason
         elif table.merge is None or event.feed != table.feed:
             return  # its feed has ended
@@ -290,10 +283,10 @@ class Replicator:
         self._request_reads()
 
     def _local_rows(self, table_id: int) -> LocalCopy:
-        return LocalCopy(table_id, self._data, self._scan, self._writer, self._fibers)
+        return LocalCopy(table_id, self.data, self.scan, self._writer, self.fibers)
 
     def _digest(self, row: bytes) -> bytes:
-        self._fibers.maybe_yield()  # a large row takes a third of a millisecond
+        self.fibers.maybe_yield()  # a large row takes a third of a millisecond
         return row_digest(row)
 
     def _on_changes(self, event: messages.Changes, table: ReplicatedTable, merge: TableMerge, table_id: int) -> None:
@@ -307,16 +300,16 @@ class Replicator:
             changes += unpack_changes(later.data)
             self._unacknowledged_bytes += later.size
         table.changes += len(changes)
-        table.arrivals, table.last_change_ms = table.arrivals + 1, self._now_ms()
+        table.arrivals, table.last_change_ms = table.arrivals + 1, self.now_ms()
         if not table.proofs.is_active:
             table.proofs.is_active = True
-            self._record_proofs()  # a vault that has an accident then also proves the time before it
+            self.record_proofs()  # a vault that has an accident then also proves the time before it
         table.inserts_and_deletes += sum(old is None or new is None for _, old, new in changes)
         if table.comparison is not None:
             table.comparison.on_changes(changes)
         self._writer.write(table_id, merge.on_changes(changes))
         self._finish_comparison(table, merge)
-        table.delay_ms = max(round((self._seconds() - event.received_s) * 1000), 0)
+        table.delay_ms = max(round((self.seconds() - event.received_s) * 1000), 0)
 
     def _on_scan_read(
         self, event: messages.FeedEvent, table: ReplicatedTable, merge: TableMerge, table_id: int
@@ -344,15 +337,15 @@ class Replicator:
             table.since_ms = None
             proofs.open_gap()
         elif table.unbroken_ms is None:
-            table.unbroken_ms, self._loaded = self._now_ms(), set(self._loaded) - {table.name}
+            table.unbroken_ms, self._loaded = self.now_ms(), set(self._loaded) - {table.name}
             self.request_proofs([key])
         elif table.barrier > proofs.number and proofs.is_pending:
             self._writer.drain()  # if replication ends meanwhile, no request is left to answer
             since_ms = proofs.since_ms
-            if proofs.complete(table.barrier, self._seconds(), self._now_ms(), self._data.applied_index):
+            if proofs.complete(table.barrier, self.seconds(), self.now_ms(), self.data.applied_index):
                 table.since_ms, table.feed_error = table.since_ms or proofs.since_ms, ""
             if proofs.since_ms != since_ms:
-                self._record_proofs()
+                self.record_proofs()
         if table.is_copied and proofs.since_ms is None and not proofs.is_pending:
             self.request_proofs([key])  # to end the gap as early as possible
 
@@ -386,8 +379,8 @@ class Replicator:
             if key not in selected or table.table_id is None:
                 continue
             if table.comparison is None and table.since_ms is not None:
-                table.comparison = TableComparison(self._local_rows(table.table_id), self._digest, self._seconds)
-                table.comparison_started_ms = self._now_ms()
+                table.comparison = TableComparison(self._local_rows(table.table_id), self._digest, self.seconds)
+                table.comparison_started_ms = self.now_ms()
         self._request_reads()
 
     def _request_comparison_read(self) -> None:
@@ -444,7 +437,7 @@ class Replicator:
         problems = dict.fromkeys((ref.id for ref in source.unavailable), TABLE_UNAVAILABLE)
         listed = set(source.all_tables).difference(source.unlisted_tables)
         for key, table in self.tables.items():
-            table.set_listed(key in listed or not table.exists_at_source, self._seconds())
+            table.set_listed(key in listed or not table.exists_at_source, self.seconds())
 
         def sync_schema(catalog: Catalog, next_id: Callable[[], int]) -> list[Effect]:
             sync = SchemaSync(catalog, next_id, self.source.id, source)
@@ -453,7 +446,7 @@ class Replicator:
             return [*self._drop_marks(catalog, source), *sync.effects]
 
         self._change_catalog(sync_schema)
-        local, tables = replicas(self._data.catalog), {}
+        local, tables = replicas(self.data.catalog), {}
         for ref in (*source.tables, *source.unavailable):
             tables[ref.id] = table = self.tables.get(ref.id) or ReplicatedTable("", is_unlisted=ref.id not in listed)
             table.name, table.problem = ref.full_name, problems.get(ref.id, "")
@@ -487,4 +480,4 @@ class Replicator:
                 raise RewindError("The source was removed.")
             return make_effects(catalog, next_id), None
 
-        self._data.change_catalog(change, WritingQuery(*self._origin))
+        self.data.change_catalog(change, WritingQuery(*self._origin))

@@ -5,6 +5,7 @@ The source is a document in the log, so the next leader continues.
 
 import logging
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -61,6 +62,7 @@ WORKER_TIMEOUT_S: Final = 30.0  # a silent worker may have missed changes
 SCHEMA_RETRY_TICKS: Final = 5
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class ReplicationService:
     """Replicates at most one source. Call `tick` once per second.
 
@@ -75,30 +77,23 @@ class ReplicationService:
 
     delays = Delays()
 
-    def __init__(
-        self,
-        *,
-        data: ReplicaData,
-        scan: Scan,
-        fibers: FiberPool,
-        launcher: WorkerLauncher,
-        documents: SystemDocuments,
-        server_ids: Callable[[], Sequence[str]],
-        configured: Iterable[SourceSettings] = (),
-    ) -> None:
+    data: ReplicaData
+    scan: Scan
+    fibers: FiberPool
+    launcher: WorkerLauncher
+    documents: SystemDocuments
+    server_ids: Callable[[], Sequence[str]]
+    configured: Iterable[SourceSettings] = ()
+
+    def __post_init__(self) -> None:
         self.replaced_status: Callable[[], SourceStatus | None] = lambda: None
-        self._data = data
-        self._scan = scan
-        self._fibers = fibers
-        self._seconds = launcher.seconds
-        self._documents = documents
-        self._server_ids = server_ids
-        self._configured = list(configured)
-        self.states = SyncStateRecorder(documents, self._tables)
-        self._comparisons = ComparisonScheduler(documents)
+        self._seconds = self.launcher.seconds
+        self._configured = list(self.configured)
+        self.states = SyncStateRecorder(self.documents, self._tables)
+        self._comparisons = ComparisonScheduler(self.documents)
         self._progress = ReplicationProgress()
         self._supervisor: Supervisor[ReplicationEvent, ReplicationCommand] = Supervisor(
-            launcher, Backoff(FIRST_RETRY_S, MAX_RETRY_S), on_event=self._on_event, on_failure=self._on_failure
+            self.launcher, Backoff(FIRST_RETRY_S, MAX_RETRY_S), on_event=self._on_event, on_failure=self._on_failure
         )
         self._replicator: Replicator | None = None  # kept for one tick after a failure, to record its tables' states
         self._active: SourceDocument | None = None  # the source that is being replicated or retried
@@ -118,12 +113,12 @@ class ReplicationService:
         return [] if self._replicator is None else list(self._replicator.tables.values())
 
     def tick(self) -> None:
-        if not self._documents.is_leader():
+        if not self.documents.is_leader():
             self.stop("This server is no longer the leader.")
             return
         while self._configured:
             change = partial(_configure, self._configured.pop())
-            self._documents.change(change).addErrback(ignore_logged_failure)
+            self.documents.change(change).addErrback(ignore_logged_failure)
         source = self._select_source()
         if self._supervisor.silent_s > WORKER_TIMEOUT_S:
             self._supervisor.fail(f"The replication worker was silent for {WORKER_TIMEOUT_S:.0f} seconds.")
@@ -146,14 +141,14 @@ class ReplicationService:
 
     def sources_changed(self) -> None:
         """Starts a new source or stops a deleted one at once. Other changes wait for the next tick."""
-        if self._documents.is_leader() and (self._active is None or not self._documents.all(SOURCES)):
+        if self.documents.is_leader() and (self._active is None or not self.documents.all(SOURCES)):
             source = self._select_source()
             if source is not None:
                 self._start(source)
 
     def log_proofs(self) -> None:
         """Call before a planned stop, so that its gap starts now and not at the last heartbeat."""
-        if self._documents.is_leader() and (table_ids := {one.table_id for one in self._tables() if one.table_id}):
+        if self.documents.is_leader() and (table_ids := {one.table_id for one in self._tables() if one.table_id}):
             self.states.flush(table_ids).addErrback(ignore_logged_failure)
 
     def stop(self, reason: str = "The server was stopped.") -> None:
@@ -165,14 +160,14 @@ class ReplicationService:
 
     def protect(self) -> None:
         """Makes exactly the replicas read-only. Call it whenever their documents or the ownership may have changed."""
-        catalog = self._data.catalog
-        self._data.admission.read_only = {**read_only_reasons(catalog), **frozen_tables(catalog)}
+        catalog = self.data.catalog
+        self.data.admission.read_only = {**read_only_reasons(catalog), **frozen_tables(catalog)}
         if self._replicator is not None and SOURCES.get(catalog, self._replicator.source.id) is None:
             self.stop("The source was removed.")
 
     def _select_source(self) -> SourceDocument | None:
         """Returns the source to replicate, after stopping the replication of any other."""
-        source = current_source(self._data.catalog)
+        source = current_source(self.data.catalog)
         if not self._is_active(source):
             self.log_proofs()
             self.stop("The source was changed.")
@@ -190,21 +185,21 @@ class ReplicationService:
         self._progress = ReplicationProgress()
         self._replicator = Replicator(
             source,
-            data=self._data,
-            scan=self._scan,
-            fibers=self._fibers,
+            data=self.data,
+            scan=self.scan,
+            fibers=self.fibers,
             supervisor=self._supervisor,
             seconds=self._seconds,
-            now_ms=self._documents.now_ms,
+            now_ms=self.documents.now_ms,
             record_proofs=self.states.tick,
         )
         request = ReadSource(
             **asdict(source.settings),
-            local_servers=list(self._server_ids()),
-            tables={key: link.chosen for key, link in self._documents.all(REPLICATED_TABLES).items()},
-            servers={one.id: one.servers for one in self._documents.all(PLACEMENTS).values()},
+            local_servers=list(self.server_ids()),
+            tables={key: link.chosen for key, link in self.documents.all(REPLICATED_TABLES).items()},
+            servers={one.id: one.servers for one in self.documents.all(PLACEMENTS).values()},
             databases=source.databases,
-            users=list(self._documents.all(REPLICATED_USERS)),
+            users=list(self.documents.all(REPLICATED_USERS)),
             delays=self.delays,
         )
         self._supervisor.start(request)
@@ -223,15 +218,15 @@ class ReplicationService:
 
     def statuses(self) -> list[SourceStatus]:
         """Returns the status of the replicated or replaced source, if there is one."""
-        source = current_source(self._data.catalog)
+        source = current_source(self.data.catalog)
         status = self.replaced_status() if source is None else self._status(source)
         if status is None:
             return []
-        status.users_without_password = delegated_users(self._data.catalog)
+        status.users_without_password = delegated_users(self.data.catalog)
         return [status]
 
     def _status(self, source: SourceDocument) -> SourceStatus:
-        if not self._documents.is_leader():
+        if not self.documents.is_leader():
             return SourceStatus(source=source, state=UNKNOWN)
         if not self._is_active(source):  # until the next tick
             return SourceStatus(source=source, state=CONNECTING)

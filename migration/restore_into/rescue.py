@@ -82,6 +82,7 @@ def read_erasure_list(session: DriverSession) -> list[Erasure]:
     return msgspec.convert(session.run("read the erasure list", query), list[Erasure])
 
 
+@dataclass(eq=False, repr=False)
 class Rescue:
     """Runs one rescue into the server `target`.
 
@@ -92,22 +93,15 @@ class Rescue:
     differ in a table that exists at both, or None to have all its rows compared.
     """
 
-    def __init__(
-        self,
-        target: ConnectionParams,
-        earlier: Sequence[TableAtTarget],
-        tables: Sequence[tuple[TableAtTarget, TableName]],
-        follows_renames: bool,
-        source_erasures: Sequence[Erasure],
-        changed_keys: Callable[[TableName], list[bytes] | None],
-    ) -> None:
-        self._changed_keys = changed_keys
-        self._target = target
-        self._session = DriverSession(target)
-        self._earlier = earlier
-        self._tables = tables
-        self._follows_renames = follows_renames
-        self._source_erasures = source_erasures
+    target: ConnectionParams
+    earlier: Sequence[TableAtTarget]
+    tables: Sequence[tuple[TableAtTarget, TableName]]
+    follows_renames: bool
+    source_erasures: Sequence[Erasure]
+    changed_keys: Callable[[TableName], list[bytes] | None]
+
+    def __post_init__(self) -> None:
+        self._session = DriverSession(self.target)
 
     def run(self, is_dry: bool, warn: Callable[[str], None]) -> list[TableRescue]:
         """Rescues all tables, and returns the outcome for each.
@@ -123,7 +117,7 @@ class Rescue:
                 for line in format_gap_lines(gaps_field([verdict.gap for verdict in one.verdicts if verdict.gap])):
                     warn(line)
         if not is_dry and (new := [one for one in rescues if one.counts.is_new]):
-            with closing(RemoteRestore(self._target, [], None)) as creator:
+            with closing(RemoteRestore(self.target, [], None)) as creator:
                 created = creator.create_tables([one.counts for one in new], warn)
             for one in new:
                 one.exists, one.has_hook = True, created[one.counts.past.name].has_hook
@@ -137,16 +131,16 @@ class Rescue:
     def _match(self, warn: Callable[[str], None]) -> Iterator[TableRescue]:
         """Pairs each table at the later target with its earlier state, and with its table at the destination."""
         configs = table_configs(self._session, "id", "primary_key", "write_hook")
-        names = {config["id"]: name for name, config in configs.items()} if self._follows_renames else {}
-        erasures, dropped = read_erasure_list(self._session), list(self._earlier)
-        known, selected = {one.id for one in erasures}, {later.uuid for later, _ in self._tables}
-        for one in self._source_erasures:
+        names = {config["id"]: name for name, config in configs.items()} if self.follows_renames else {}
+        erasures, dropped = read_erasure_list(self._session), list(self.earlier)
+        known, selected = {one.id for one in erasures}, {later.uuid for later, _ in self.tables}
+        for one in self.source_erasures:
             if one.id not in known and any(uuid in selected for _, uuid in one.tables):
                 warn(
                     f"The source erased {plural(len(one.keys.digests), 'row')} of {one.name} at log index "
                     f"{one.log_index}. The keys are not recorded, so repeat that `rewinddb erase` at the destination."
                 )
-        for later, name in self._tables:
+        for later, name in self.tables:
             same = [one for one in dropped if one.uuid == later.uuid] or [
                 one for one in dropped if one.name == later.name
             ]
@@ -167,7 +161,7 @@ class Rescue:
                 has_hook=bool(config and config.get("write_hook")),
                 erased=[one.keys for one in erasures if any(uuid in uuids for _, uuid in one.tables)],
                 verdicts=[one.verdict for one in (earlier, later) if one is not None and one.verdict is not None],
-                keys=self._changed_keys(later.name) if earlier is not None and earlier.uuid == later.uuid else None,
+                keys=self.changed_keys(later.name) if earlier is not None and earlier.uuid == later.uuid else None,
             )
         for table in dropped:
             warn(f"{table.name} was dropped between the two targets. It is not dropped at the destination.")

@@ -6,6 +6,7 @@ it is held or released is closed, and does not affect the others.
 
 import logging
 from collections.abc import Callable, Iterable
+from dataclasses import KW_ONLY, dataclass
 from typing import Protocol
 
 from rewinddb.migration.upstream.servers import UpstreamServers
@@ -33,6 +34,7 @@ class Switchable(Protocol):
     def abort(self) -> None: ...
 
 
+@dataclass(eq=False, repr=False)
 class UpstreamSwitch:
     """One per server.
 
@@ -44,28 +46,22 @@ class UpstreamSwitch:
         rewrite: Returns the query to forward in place of the given one, or None to forward it unchanged.
     """
 
-    def __init__(
-        self,
-        servers: UpstreamServers,
-        *,
-        is_local_query: Callable[[bytes], bool],
-        connections: Callable[[], Iterable[Switchable]],
-        owns_data: Callable[[], bool],
-        rewrite: Callable[[bytes], bytes | None] = lambda body: None,
-    ) -> None:
-        self.servers = servers
-        self.is_local_query = is_local_query
-        self.rewrite = rewrite
-        self.owns_data = owns_data
+    servers: UpstreamServers
+    _: KW_ONLY
+    is_local_query: Callable[[bytes], bool]
+    connections: Callable[[], Iterable[Switchable]]
+    owns_data: Callable[[], bool]
+    rewrite: Callable[[bytes], bytes | None] = lambda body: None
+
+    def __post_init__(self) -> None:
         self.is_local = False
         self.is_held = False
-        self._connections = connections
         self._writing: list[Switchable] = []  # those that had writes at the last check
 
     def hold(self) -> None:
         """Queues all queries that have not started."""
         self.is_held = True
-        self._writing = list(self._connections())
+        self._writing = list(self.connections())
         for connection in self._writing:
             _isolated(connection, lambda one: one.hold())
 
@@ -80,12 +76,12 @@ class UpstreamSwitch:
     def release(self, is_local: bool) -> None:
         """Runs all queued queries, here or on the cluster."""
         self.is_local, self.is_held, self._writing = is_local, False, []
-        for connection in list(self._connections()):
+        for connection in list(self.connections()):
             _isolated(connection, lambda one: one.release())
 
     def stalled(self) -> list[Switchable]:
         """The connections whose queries still wait after `release`."""
-        return [connection for connection in self._connections() if connection.is_stalled]
+        return [connection for connection in self.connections() if connection.is_stalled]
 
 
 def _isolated(connection: Switchable, step: Callable[[Switchable], bool | None]) -> bool:

@@ -13,6 +13,7 @@ import re
 import shlex
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple
 from uuid import uuid4
 
@@ -71,26 +72,21 @@ class _Report(NamedTuple):
     is_sent: bool
 
 
+@dataclass(eq=False, repr=False)
 class AccidentReporter:
     """Stores findings, and turns them into alerts on the leader. Call `tick` once per second.
 
     `propose` must not wait for the catalog lock, which a drop holds until it is acknowledged.
     """
 
-    def __init__(
-        self,
-        queries: DestructiveQueries,
-        documents: SystemDocuments,
-        propose: Callable[[list[Effect]], Deferred[None]],
-        is_recoverable: IsRecoverable,
-        seconds: MonotonicClock,
-    ) -> None:
-        queries.on_found, queries.on_protected = self._record, self._protect
-        self._queries = queries
-        self._documents = documents
-        self._propose = propose
-        self._is_recoverable = is_recoverable
-        self._seconds = seconds
+    queries: DestructiveQueries
+    documents: SystemDocuments
+    propose: Callable[[list[Effect]], Deferred[None]]
+    is_recoverable: IsRecoverable
+    seconds: MonotonicClock
+
+    def __post_init__(self) -> None:
+        self.queries.on_found, self.queries.on_protected = self._record, self._protect
         self._burst: Mapping[str, DestructiveQuery | None] = {}
         self._began_s = self._grew_s = 0.0
         self._own: deque[str] = deque(maxlen=MAX_REMEMBERED)  # the findings that this leader has made
@@ -98,14 +94,14 @@ class AccidentReporter:
         self._reporting = document_update_task("the report of destructive queries")
 
     def tick(self) -> None:
-        grown, now_s = self._queries.take_unrecorded(), self._seconds()
-        if not self._documents.is_leader():
+        grown, now_s = self.queries.take_unrecorded(), self.seconds()
+        if not self.documents.is_leader():
             self._burst = {}
-            self._queries.forget()
+            self.queries.forget()
             self._own.clear()
             return
-        effects = self._queries.expiry_effects()
-        effects += self._queries.running.update_effects(self._documents.catalog(), self._documents.now_ms())
+        effects = self.queries.expiry_effects()
+        effects += self.queries.running.update_effects(self.documents.catalog(), self.documents.now_ms())
         if effects:
             self._protect(effects)
         if grown:
@@ -113,16 +109,16 @@ class AccidentReporter:
         if not self._burst:
             self._began_s = now_s
         # Steady traffic never stops growing, and must not delay the reports of others.
-        stored = self._documents.all(FINDINGS)
+        stored = self.documents.all(FINDINGS)
         findings = {key: None if found.is_steady else found for key, found in stored.items() if not found.is_quiet}
         if findings != self._burst or not stored:
             self._burst, self._grew_s = findings, now_s
         if stored and now_s >= min(self._grew_s + QUIET_S, self._began_s + MAX_BURST_S):
             self._burst, self._grew_s = {}, now_s
-            self._reporting.start(self._documents.change, self._report)
+            self._reporting.start(self.documents.change, self._report)
 
     def _record(self, findings: Sequence[DestructiveQuery]) -> None:
-        catalog = self._documents.catalog()
+        catalog = self.documents.catalog()
         effects = []
         for found in findings:
             stored = FINDINGS.get(catalog, found.key)
@@ -133,17 +129,17 @@ class AccidentReporter:
             effects.append(FINDINGS.put(catalog, found.key, replace(found, is_reported=is_reported)))
             if found.key not in self._own:
                 self._own.append(found.key)
-        maybeDeferred(self._propose, effects).addErrback(
+        maybeDeferred(self.propose, effects).addErrback(
             lambda failure: log.warning("could not record that %s (%s)", _summary(findings[0]), failure.value)
         )
 
     def _protect(self, effects: list[Effect]) -> None:
-        maybeDeferred(self._propose, effects).addErrback(
+        maybeDeferred(self.propose, effects).addErrback(
             lambda failure: log.warning("could not record which history running queries need (%s)", failure.value)
         )
 
     def _report(self, catalog: Catalog) -> Iterator[Effect]:
-        now_ms, active, shapes = self._documents.now_ms(), self._queries.active_keys(), dict(SHAPES.all(catalog))
+        now_ms, active, shapes = self.documents.now_ms(), self.queries.active_keys(), dict(SHAPES.all(catalog))
         by_shape: dict[str, list[DestructiveQuery]] = {}
         for found in FINDINGS.all(catalog).values():
             if found.key not in active or now_ms - found.time_ms >= MIN_ONGOING_MS:  # a short run gets one report
@@ -176,7 +172,7 @@ class AccidentReporter:
             log.log(logging.INFO if found.is_steady else logging.WARNING, "%s: %s", _event(found), text)
         for found, text, _ in _largest(reports):
             fields = {"tables": [found.name], "rows": found.rows}
-            yield from self._documents.log_event(_event(found), f"{_event(found)}: {text}", fields)
+            yield from self.documents.log_event(_event(found), f"{_event(found)}: {text}", fields)
         targets = [name for name, one in TARGETS.all(catalog).items() if one.enabled and one.destructive_queries]
         if targets and (sent := [report for report in reports if report.is_sent]):
             alert = _alert(sent, targets, now_ms)
@@ -187,7 +183,7 @@ class AccidentReporter:
         selection = QueryId.parse(found.selection)
         if not selection.last or found.key in self._own:
             return found
-        selection = selection._replace(last=max(selection.last, self._queries.newest_index()))
+        selection = selection._replace(last=max(selection.last, self.queries.newest_index()))
         return replace(found, selection=str(selection), is_final=False, may_include_correct=True)
 
     def _new_reports(self, stored: DestructiveQuery, *, goes_on: bool) -> list[_Report]:
@@ -207,10 +203,10 @@ class AccidentReporter:
         ]
 
     def _describe(self, found: DestructiveQuery, state: Sequence[str]) -> str:
-        if not self._is_recoverable(found.name, found.time_ms):
+        if not self.is_recoverable(found.name, found.time_ms):
             advice = [NO_REPAIR]
         elif found.action == DROPPED:
-            advice = [_undrop_advice(found, self._documents.catalog())]
+            advice = [_undrop_advice(found, self.documents.catalog())]
         else:
             advice = [f"To preview the repair, run `rewinddb undo {_ids(found)} --dry-run`."]
             if doubts := [MAY_INCLUDE] * found.may_include_correct + [MAY_MISS] * found.may_miss_wrong:

@@ -7,7 +7,7 @@ deposed before it has recorded a delivery.
 
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from typing import Final, NamedTuple
 from uuid import uuid4
 
@@ -93,54 +93,44 @@ class _Delivery:
     """The alerts whose content the target has refused. Their backoff does not delay a new alert."""
 
 
+@dataclass(eq=False, repr=False)
 class AlertService:
     """Turns issues into alerts and delivers them. Call `tick` once per second on the reactor thread."""
 
-    def __init__(
-        self,
-        store: AlertStore,
-        *,
-        duty: Callable[[], Duty],
-        issues: Callable[[], Iterable[Issue]],
-        targets: Callable[[], Mapping[str, AlertTarget]],
-        source: Callable[[], AlertSource],
-        send: Send,
-        seconds: MonotonicClock,
-        now_ms: Callable[[], int],
-        delays: AlertDelays,
-    ) -> None:
-        """`seconds` is a monotonic clock, `now_ms` the log's clock."""
-        self._store = store
-        self._duty = duty
-        self._issues = issues
-        self._targets = targets
-        self._source = source
-        self._send = send
-        self._seconds = seconds
-        self._now_ms = now_ms
-        self._delays = delays
-        self._check_every_ticks = min(max(int(delays.begin_after_s) // 5, 1), MAX_TICKS_BETWEEN_CHECKS)
-        self._debouncer = AlertDebouncer(delays)
+    store: AlertStore
+    _: KW_ONLY
+    duty: Callable[[], Duty]
+    current_issues: Callable[[], Iterable[Issue]]
+    targets: Callable[[], Mapping[str, AlertTarget]]
+    source: Callable[[], AlertSource]
+    send: Send
+    seconds: MonotonicClock
+    now_ms: Callable[[], int]  # the log's clock
+    delays: AlertDelays
+
+    def __post_init__(self) -> None:
+        self._check_every_ticks = min(max(int(self.delays.begin_after_s) // 5, 1), MAX_TICKS_BETWEEN_CHECKS)
+        self._debouncer = AlertDebouncer(self.delays)
         self._deliveries: dict[str, _Delivery] = {}
         self._ticks = 0
 
     def tick(self) -> None:
-        targets, duty = self.enabled_targets(), self._duty()
-        if self._ticks % self._check_every_ticks == 0 and (targets or self._store.alerts()):
+        targets, duty = self.enabled_targets(), self.duty()
+        if self._ticks % self._check_every_ticks == 0 and (targets or self.store.alerts()):
             self._evaluate(duty)
         self._ticks += 1
-        if not duty.is_leader and not self._store.unrecorded():
+        if not duty.is_leader and not self.store.unrecorded():
             targets = {}
         self._deliveries = {name: delivery for name, delivery in self._deliveries.items() if name in targets}
         for name, target in targets.items():
             self._notify(name, target, self._own_alerts(duty))
 
     def enabled_targets(self) -> dict[str, AlertTarget]:
-        return {name: target for name, target in self._targets().items() if target.enabled}
+        return {name: target for name, target in self.targets().items() if target.enabled}
 
     def rows(self) -> Iterator[Row]:
         """The rows of `alert_targets`."""
-        for name, target in self._targets().items():
+        for name, target in self.targets().items():
             delivery = self._deliveries.get(name)
             error = "" if delivery is None else delivery.error
             delivered_ms = None if delivery is None else delivery.delivered_ms
@@ -154,13 +144,13 @@ class AlertService:
     def issues(self) -> Iterator[Issue]:
         """Yields an issue for each target that has been failing for a while. The other targets receive it."""
         for name, delivery in self._deliveries.items():
-            if delivery.error and self._seconds() - delivery.failing_since_s >= FAILURE_ISSUE_AFTER_S:
+            if delivery.error and self.seconds() - delivery.failing_since_s >= FAILURE_ISSUE_AFTER_S:
                 text = f"Alerts do not reach {name}: {delivery.error}"
                 yield Issue.warning(UNDELIVERED, name, text, {"target": name, "error": delivery.error})
 
     def test(self, name: str) -> Deferred[None]:
         """Sends a test alert to a target. Fails if it is not delivered."""
-        target, now_ms = self._targets()[name], self._now_ms()
+        target, now_ms = self.targets()[name], self.now_ms()
         needs_resolution = target.kind in (PAGERDUTY, ALERTMANAGER)
         alert = Notification(
             id=str(uuid4()),
@@ -174,32 +164,32 @@ class AlertService:
             delivered={},
             is_new=True,
         )
-        return self._send(target, self._source(), [alert]).addCallback(lambda _: self._clear_error(name))
+        return self.send(target, self.source(), [alert]).addCallback(lambda _: self._clear_error(name))
 
     # -- internals
 
     def _own_alerts(self, duty: Duty) -> Mapping[str, Alert]:
-        return self._store.alerts() if duty.is_leader else self._store.unrecorded()
+        return self.store.alerts() if duty.is_leader else self.store.unrecorded()
 
     def _evaluate(self, duty: Duty) -> None:
         """Updates the alerts that have fired, changed or been resolved."""
-        issues, own, recorded = group_issues(self._issues()), self._own_alerts(duty), self._store.recorded()
+        issues, own, recorded = group_issues(self.current_issues()), self._own_alerts(duty), self.store.recorded()
         known = {key: alert for key, alert in own.items() if duty.knows is None or alert.type in duty.knows}
         targets = {name: target.critical_only for name, target in self.enabled_targets().items()}
-        changes = self._debouncer.changes(issues, known, targets, self._seconds(), self._now_ms())
+        changes = self._debouncer.changes(issues, known, targets, self.seconds(), self.now_ms())
 
         def is_own(key: str) -> bool:
             if duty.is_leader or (key in known and (known[key].is_open or key not in issues)):
                 return True
             return issues[key].kind in duty.fires and not (key in recorded and recorded[key].is_open)
 
-        self._store.update({key: alert for key, alert in changes.items() if is_own(key)})
+        self.store.update({key: alert for key, alert in changes.items() if is_own(key)})
 
     def _notify(self, name: str, target: AlertTarget, alerts: Mapping[str, Alert]) -> None:
-        now_s = self._seconds()
+        now_s = self.seconds()
         delivery = self._deliveries.get(name)
         if delivery is None:
-            task = BackgroundTask(f"the notification of {name}", log, level=logging.DEBUG, seconds=self._seconds)
+            task = BackgroundTask(f"the notification of {name}", log, level=logging.DEBUG, seconds=self.seconds)
             self._deliveries[name] = delivery = _Delivery(target, task)
             # A former leader's finding holds until a message gets through. Otherwise it would be reported as resolved.
             for alert in alerts.values() if undelivered(alerts, name, target.critical_only) else ():
@@ -228,15 +218,15 @@ class AlertService:
                 if key not in unsent and state_for(alert, critical_only) != RESOLVED
             ]
         if unsent or repeated:
-            sent = [notification(alerts[key], name, critical_only, self._now_ms()) for key in (*unsent, *repeated)]
+            sent = [notification(alerts[key], name, critical_only, self.now_ms()) for key in (*unsent, *repeated)]
             sent = [self._as_event(one, target) if one.type == DESTRUCTIVE_QUERY else one for one in sent]
             if delivery.retry is not None and delivery.retry[0] == unsent:
                 target = replace(target, mail_to=list(delivery.retry[1]))
-            delivery.task.start(self._deliver, name, delivery, unsent, self._send(target, self._source(), sent))
+            delivery.task.start(self._deliver, name, delivery, unsent, self.send(target, self.source(), sent))
 
     def _as_event(self, alert: Notification, target: AlertTarget) -> Notification:
         """Formats an alert that fires once and is never resolved. For Alertmanager, it has an end time."""
-        return replace(alert, until_ms=self._now_ms() + EVENT_ALERT_MS if target.kind == ALERTMANAGER else None)
+        return replace(alert, until_ms=self.now_ms() + EVENT_ALERT_MS if target.kind == ALERTMANAGER else None)
 
     async def _deliver(
         self, name: str, delivery: _Delivery, states: dict[str, str], sending: Awaitable[object]
@@ -259,10 +249,10 @@ class AlertService:
     def _mark_delivered(self, name: str, delivery: _Delivery, states: Mapping[str, str]) -> None:
         delivery.retry = None
         delivery.backoff.reset()
-        delivery.delivered_ms = self._now_ms()
-        if name in self._targets():  # otherwise it was removed meanwhile, together with its delivery state
-            alerts = self._own_alerts(self._duty())
-            self._store.update({key: with_delivery(alerts[key], name, states[key]) for key in states if key in alerts})
+        delivery.delivered_ms = self.now_ms()
+        if name in self.targets():  # otherwise it was removed meanwhile, together with its delivery state
+            alerts = self._own_alerts(self.duty())
+            self.store.update({key: with_delivery(alerts[key], name, states[key]) for key in states if key in alerts})
 
     def _on_failure(self, name: str, delivery: _Delivery, states: dict[str, str], error: Exception) -> None:
         if not isinstance(error, RewindError):
@@ -272,7 +262,7 @@ class AlertService:
         elif isinstance(error, DeliveryFailed) and error.delivered:
             self._mark_delivered(name, delivery, {key: states[key] for key in states if key in error.delivered})
         delivery.refused = states.keys() if isinstance(error, MessageRefused) else ()
-        now_s, text = self._seconds(), str(error) or type(error).__name__
+        now_s, text = self.seconds(), str(error) or type(error).__name__
         if not delivery.error:
             delivery.failing_since_s = now_s
             log.warning("alerts do not reach %s: %s", name, text)

@@ -50,7 +50,7 @@ def start_alerting(
     service = AlertService(
         store,
         duty=partial(_duty, cluster),
-        issues=lambda: context.issues.current(context.machine.catalog),
+        current_issues=lambda: context.issues.current(context.machine.catalog),
         targets=lambda: documents.all(TARGETS),
         source=source,
         send=lambda *message: in_daemon_thread(soon, "alert", partial(send, *message)),

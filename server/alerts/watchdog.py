@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -26,6 +27,7 @@ CHECK_INTERVAL_S: Final = 5.0
 MIN_BLOCKED_S: Final = 15.0
 
 
+@dataclass(eq=False, repr=False)
 class LoopWatchdog:
     """Create it on the event loop's thread.
 
@@ -35,19 +37,14 @@ class LoopWatchdog:
         adopt: Called on the loop with an alert that was sent.
     """
 
-    def __init__(
-        self,
-        server_id: str,
-        delay_s: float,
-        soon: CallFromThread,
-        send: Callable[[AlertTarget, AlertSource, Sequence[Notification]], None],
-        adopt: Callable[[Alert], None],
-    ) -> None:
-        self._server_id = server_id
-        self._delay_s = max(delay_s, MIN_BLOCKED_S)
-        self._soon = soon
-        self._send = send
-        self._adopt = adopt
+    server_id: str
+    delay_s: float
+    soon: CallFromThread
+    send: Callable[[AlertTarget, AlertSource, Sequence[Notification]], None]
+    adopt: Callable[[Alert], None]
+
+    def __post_init__(self) -> None:
+        self._delay_s = max(self.delay_s, MIN_BLOCKED_S)
         self._loop_thread = threading.get_ident()
         self._receivers: tuple[Mapping[str, AlertTarget], AlertSource] | None = None
 
@@ -62,14 +59,14 @@ class LoopWatchdog:
     def _run(self) -> None:
         while True:
             answered, alert = threading.Event(), None
-            self._soon(answered.set)
+            self.soon(answered.set)
             blocked_s = 0.0  # counted in checks, which excludes a pause of the whole process
             while not answered.wait(CHECK_INTERVAL_S):
                 blocked_s += CHECK_INTERVAL_S
                 if blocked_s >= self._delay_s:
                     alert = self._notify(alert, blocked_s)
             if alert is not None:
-                self._soon(self._adopt, alert)
+                self.soon(self.adopt, alert)
             time.sleep(CHECK_INTERVAL_S)
 
     def _notify(self, alert: Alert | None, blocked_s: float) -> Alert:
@@ -83,7 +80,7 @@ class LoopWatchdog:
         for name, target in targets.items():
             if undelivered({alert.id: alert}, name, target.critical_only):
                 try:
-                    self._send(target, source, [notification(alert, name, target.critical_only, now_ms)])
+                    self.send(target, source, [notification(alert, name, target.critical_only, now_ms)])
                 except RewindError as error:
                     log.debug("the alert did not reach %s: %s", name, error)  # the next check tries again
                 else:
@@ -97,4 +94,4 @@ class LoopWatchdog:
             f"Server {name}: It has served nobody for {blocked_s:.0f} seconds, because its main thread is blocked in "
             f"`{code.co_name}` of {Path(code.co_filename).name}. Check whether its disk hangs."
         )
-        return Issue.critical(MEMBER_STALLED, f"{self._server_id} ", text, {"server": name})
+        return Issue.critical(MEMBER_STALLED, f"{self.server_id} ", text, {"server": name})

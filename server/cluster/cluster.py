@@ -7,7 +7,7 @@ status. A single server runs the same code as a cluster of one.
 import logging
 import time
 from collections.abc import Callable, Collection
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from typing import TYPE_CHECKING, Any, Final
 
 import orjson
@@ -85,6 +85,7 @@ def old_leader_silence_s(election_timeout_s: float) -> float:
     return max(OLD_LEADER_TIMEOUT_S, 2 * election_timeout_s)
 
 
+@dataclass(eq=False, repr=False)
 class Cluster:
     """This server as a member of its cluster.
 
@@ -102,69 +103,52 @@ class Cluster:
         could_be_ready: Returns whether it is ready apart from that.
     """
 
-    def __init__(
-        self,
-        me: LocalMember,
-        *,
-        node: Node,
-        replica: Replica,
-        catalog: Catalog,
-        links: ClusterLinks,
-        forwarder: Forwarder,
-        fibers: FiberPool,
-        reactor: Any,
-        timers: LoopTimers,
-        details: Callable[[], dict[str, Any]],
-        disk: Disk,
-        indexes_waiting: Callable[[], int],
-        storage_status: Callable[[], StorageStatus | None],
-        propose: Callable[[list[Effect]], Deferred[None]],
-        on_removed: Callable[[RewindError], None],
-        stalls: LoopLag,
-        progress: ProgressMonitor,
-        election_timeout_s: float = 0.0,
-    ) -> None:
-        self._silence_s = old_leader_silence_s(election_timeout_s)
-        self.me = me
-        self.cluster_id = me.cluster_id
-        self.member_id = me.member_id
+    me: LocalMember
+    _: KW_ONLY
+    node: Node
+    replica: Replica
+    catalog: Catalog
+    links: ClusterLinks
+    forwarder: Forwarder
+    fibers: FiberPool
+    reactor: Any
+    timers: LoopTimers
+    details: Callable[[], dict[str, Any]]
+    disk: Disk
+    indexes_waiting: Callable[[], int]
+    storage_status: Callable[[], StorageStatus | None]
+    propose: Callable[[list[Effect]], Deferred[None]]
+    on_removed: Callable[[RewindError], None]
+    stalls: LoopLag
+    progress: ProgressMonitor
+    election_timeout_s: float = 0.0
+
+    def __post_init__(self) -> None:
+        self._silence_s = old_leader_silence_s(self.election_timeout_s)
+        self.cluster_id = self.me.cluster_id
+        self.member_id = self.me.member_id
         self.is_stopping = False
-        self.storage_status = storage_status
         self.is_out_of_space: Callable[[], bool] = lambda: False
         self.on_disk_status: Callable[[], object] = lambda: None
-        self.stalls = stalls
-        self.elections = ElectionCounter(reactor.seconds)
+        self.elections = ElectionCounter(self.reactor.seconds)
         self.health = Health("ok")
         self.is_withdrawn = False
         self.could_be_ready: Callable[[], bool] = lambda: False
-        self._progress = progress
-        self._node = node
-        self._catalog = catalog
-        self._links = links
-        self._forwarder = forwarder
-        self.fibers = fibers
-        self._reactor = reactor
-        self._details = details
-        self._disk = disk
-        self._indexes_waiting = indexes_waiting
-        self._propose = propose
-        self._on_removed = on_removed
-        self._leadership_transfer = LeadershipTransfer(node, replica, reactor)
-        self._member_statuses = MemberStatuses(me.member_id, reactor.seconds, self.now_ms)
+        self._leadership_transfer = LeadershipTransfer(self.node, self.replica, self.reactor)
+        self._member_statuses = MemberStatuses(self.me.member_id, self.reactor.seconds, self.now_ms)
         self.delays = self._member_statuses.delays
         self._handlers: dict[bytes, Callable[[int, bytes], None]] = {
             Control.STATUS: self._on_status,
-            Control.REMOVAL_NOTICE: lambda member, message: self._on_removed(REMOVED_ERROR),
+            Control.REMOVAL_NOTICE: lambda member, message: self.on_removed(REMOVED_ERROR),
         }
-        self.every_second: Final = PeriodicTasks(
-            progress.tick,
+        self.every_second = PeriodicTasks(
+            self.progress.tick,
             self._check_links,
             self.fitness_changed,
             self._update_own_document,
             self._check_leadership,
             self.reconcile,
         )
-        self._timers = timers
         self._members: dict[int, Member] = {}
         self._member_documents: dict[int, Member] = {}
         self._members_revision = -1  # catalog revision of the cached members
@@ -193,10 +177,10 @@ class Cluster:
         return self._member_documents
 
     def _refresh_members(self) -> None:
-        if self._members_revision != self._catalog.revision:
-            self._members = current_members(self._catalog, self.cluster_id)
-            self._member_documents = read_member_documents(self._catalog, self.cluster_id)
-            self._members_revision = self._catalog.revision
+        if self._members_revision != self.catalog.revision:
+            self._members = current_members(self.catalog, self.cluster_id)
+            self._member_documents = read_member_documents(self.catalog, self.cluster_id)
+            self._members_revision = self.catalog.revision
 
     @property
     def name(self) -> str:
@@ -206,11 +190,11 @@ class Cluster:
     @property
     def conf(self) -> ConfState:
         """The Raft configuration, as applied on this server."""
-        return self._node.core.tracker.membership.conf_state()
+        return self.node.core.tracker.membership.conf_state()
 
     @property
     def leader_id(self) -> int | None:
-        return self._node.leader_id
+        return self.node.leader_id
 
     @property
     def is_sole_voter(self) -> bool:
@@ -231,17 +215,17 @@ class Cluster:
     @property
     def has_responsive_quorum(self) -> bool:
         """Whether this member and those that have reported recently are a quorum."""
-        return is_quorum(self.conf, {self.member_id, *filter(self.status_of, self._node.core.others)})
+        return is_quorum(self.conf, {self.member_id, *filter(self.status_of, self.node.core.others)})
 
     @property
     def has_staying_quorum(self) -> bool:
         """Whether the responsive members that are not stopping are a quorum."""
-        others = {one for one in self._node.core.others if (status := self.status_of(one)) and not status.is_stopping}
+        others = {one for one in self.node.core.others if (status := self.status_of(one)) and not status.is_stopping}
         return is_quorum(self.conf, others if self.is_stopping else {self.member_id, *others})
 
     def full_quorum(self) -> list[str]:
         """The names of the other members with a full disk, if the responsive ones are a quorum only with them."""
-        statuses = {one: status for one in self._node.core.others if (status := self.status_of(one))}
+        statuses = {one: status for one in self.node.core.others if (status := self.status_of(one))}
         full = {one for one, status in statuses.items() if status.is_disk_full and one in self._documents}
         responsive = {self.member_id, *statuses}
         is_needed = full and is_quorum(self.conf, responsive) and not is_quorum(self.conf, responsive - full)
@@ -268,7 +252,7 @@ class Cluster:
         ]
 
     def _follower_progress(self) -> dict[int, FollowerProgress]:
-        core = self._node.core
+        core = self.node.core
         if not core.is_leader:
             return {}
         progress = core.tracker.progress
@@ -276,7 +260,7 @@ class Cluster:
 
     def _is_active(self, member: int) -> bool:
         """Whether a member responds. Raft's own flag is also set for a member that was just added."""
-        progress = self._node.core.tracker.progress[member]
+        progress = self.node.core.tracker.progress[member]
         return progress.match > 0 and self.status_of(member) is not None
 
     def admit(self, member_id: int, server_id: str) -> str:
@@ -302,29 +286,29 @@ class Cluster:
 
     def status(self) -> MemberStatus:
         """Returns this member's status."""
-        core, is_nearly_full = self._node.core, self._disk.is_nearly_full
+        core, is_nearly_full = self.node.core, self.disk.is_nearly_full
         return MemberStatus(
-            self._node.applied_index,
+            self.node.applied_index,
             core.log.committed,
             core.last_index,
             round(self.stalls.longest_ms(), 1),
-            self._disk.usage.free_bytes,
+            self.disk.usage.free_bytes,
             is_nearly_full or self.is_out_of_space(),
-            self._indexes_waiting(),
+            self.indexes_waiting(),
             self._linked(),
-            self._node.silent_ms,
+            self.node.silent_ms,
             self.me.address,
             self.now_ms(),
-            round(self._progress.longest_sync_ms, 1),
+            round(self.progress.longest_sync_ms, 1),
             self.is_stopping,
             self.storage_status(),
-            self._progress.slow_seconds,
+            self.progress.slow_seconds,
             is_disk_full=self.is_out_of_space(),
-            progress=self._progress.progress,
+            progress=self.progress.progress,
             round_trips=self.delays.round_trips(),
             unlinked_s=self._unlinked_ticks,
             recent_elections=self.elections.recent(),
-            disk=self._disk.usage,
+            disk=self.disk.usage,
             is_ready=self.could_be_ready(),
         )
 
@@ -332,10 +316,10 @@ class Cluster:
         """Returns a member's latest status, or None if it has not reported recently."""
         if member_id == self.member_id:
             return self.status()
-        return self._member_statuses.of(member_id) if self._links.is_linked(member_id) else None
+        return self._member_statuses.of(member_id) if self.links.is_linked(member_id) else None
 
     def _linked(self) -> list[int]:
-        return [member for member in self._node.core.others if self._links.is_linked(member)]
+        return [member for member in self.node.core.others if self.links.is_linked(member)]
 
     def linked_members(self, member_id: int) -> list[int] | None:
         """Returns the members that a member is linked to, or None if unknown. A cheap alternative to `status`."""
@@ -346,7 +330,7 @@ class Cluster:
 
     def view(self, own: MemberStatus | None = None) -> ClusterView:
         """Returns what `judge` needs. `own` is this member's status, if the caller has it."""
-        core, conf = self._node.core, self.conf
+        core, conf = self.node.core, self.conf
         others = {*core.others, *self._documents} - {self.member_id}
         statuses = {one: status for one in others if (status := self.status_of(one))}
         tracked = core.tracker.progress if core.is_leader else {}
@@ -357,19 +341,19 @@ class Cluster:
             {one: member.name for one, member in self._documents.items()},
             {**statuses, self.member_id: own or self.status()},
             starting=[
-                one for one in others if self._links.is_linked(one) and self._linked_ticks.get(one, 0) <= STATUS_TTL_S
+                one for one in others if self.links.is_linked(one) and self._linked_ticks.get(one, 0) <= STATUS_TTL_S
             ],
             receiving=[one for one, progress in tracked.items() if progress.flow is Flow.SNAPSHOT],
         )
 
     def member_status_fields(self, member: Member) -> dict[str, Any]:
         """Returns the status fields of a member's row in `rethinkdb.members`."""
-        member_id, core = member.member_id, self._node.core
+        member_id, core = member.member_id, self.node.core
         view = self.view()
         status = view.statuses.get(member_id)
         is_tracked = core.is_leader and member_id != self.member_id
         progress = core.tracker.progress.get(member_id) if is_tracked else None
-        metrics = member_metrics(status, progress, core.log.committed, self._links.snapshot_progress(member_id))
+        metrics = member_metrics(status, progress, core.log.committed, self.links.snapshot_progress(member_id))
         clock = {"clock_ahead_ms": self._member_statuses.ahead_ms(member_id)} if status is not None else {}
         return {"health": judge(member_id, view).label, "quorum": judge_quorum(view), **metrics, **clock}
 
@@ -387,7 +371,7 @@ class Cluster:
         """Starts the periodic work."""
         self.connect()
         self.stalls.start()
-        self.every_second.start(self._timers)
+        self.every_second.start(self.timers)
 
     def announce_stop(self) -> None:
         """Reports to the other members that this one is about to exit."""
@@ -407,7 +391,7 @@ class Cluster:
                 addresses[member.member_id] = self._addresses.get(member.member_id, member.address)
         addresses.pop(self.member_id, None)
         split = {member: split_address(address) for member, address in addresses.items()}
-        self._links.set_members({member: address for member, address in split.items() if address is not None})
+        self.links.set_members({member: address for member, address in split.items() if address is not None})
 
     def catalog_changed(self, effect: Effect) -> None:
         """Called for each catalog change."""
@@ -424,20 +408,20 @@ class Cluster:
     def _check_own_removal(self) -> None:
         own = self._documents.get(self.member_id)
         if own is not None and self._has_left(own):
-            self._on_removed(REMOVED_ERROR)
+            self.on_removed(REMOVED_ERROR)
 
     def conf_changed(self) -> None:
         """Called after the Raft configuration has changed."""
         for member in self._documents.values():
             if self._has_left(member):
-                self._links.send_query(member.member_id, Control.REMOVAL_NOTICE)
-        self._reactor.callLater(REMOVED_LINK_GRACE_S, self.connect)
+                self.links.send_query(member.member_id, Control.REMOVAL_NOTICE)
+        self.reactor.callLater(REMOVED_LINK_GRACE_S, self.connect)
         self._check_own_removal()
-        self._reactor.callLater(0, self.reconcile)
+        self.reactor.callLater(0, self.reconcile)
 
     def leadership_changed(self) -> None:
         """Called when the known leader changes."""
-        before, now, core = self._previous_leader, self._node.leader_id, self._node.core
+        before, now, core = self._previous_leader, self.node.leader_id, self.node.core
         if now is not None:
             self.elections.on_leader(core.raft_term, is_transfer=core.transfer_term == core.raft_term)
         if now is not None and (now != before or self._reported_leaderless):
@@ -447,25 +431,23 @@ class Cluster:
             self._previous_leader = now
             self._send_status()  # so that the leader lists a newly started member as ready
             if before is not None and before != self.member_id:
-                self._reactor.callLater(
-                    self._silence_s, self._abandon_forwarded, before, self._forwarder.forwarded_count
-                )
+                self.reactor.callLater(self._silence_s, self._abandon_forwarded, before, self.forwarder.forwarded_count)
         if now == self.member_id:
-            self._led_raft_term = self._node.core.raft_term
+            self._led_raft_term = self.node.core.raft_term
         elif before == self.member_id:
-            self._reactor.callLater(OLD_LEADER_TIMEOUT_S, self._node.fail_waiters, self._led_raft_term)
+            self.reactor.callLater(OLD_LEADER_TIMEOUT_S, self.node.fail_waiters, self._led_raft_term)
 
     def _abandon_forwarded(self, leader: int, forwarded_count: int) -> None:
         is_silent = self._member_statuses.of(leader, self._silence_s) is None  # a live one still serves its streams
-        if is_silent and self._node.leader_id != leader:
-            self._forwarder.abandon(leader, forwarded_count)
+        if is_silent and self.node.leader_id != leader:
+            self.forwarder.abandon(leader, forwarded_count)
 
     # -- messages from other members
 
     def on_message(self, member: int, payload: bytes) -> None:
         """Handles a message that does not belong to Raft. Raises msgspec.DecodeError if it is malformed."""
         if not payload.startswith(CONTROL_PREFIX):
-            self._forwarder.on_message(member, payload)
+            self.forwarder.on_message(member, payload)
         elif payload[:KIND_BYTES] in self._handlers:  # else from a newer version
             self._handlers[payload[:KIND_BYTES]](member, payload)
 
@@ -477,12 +459,12 @@ class Cluster:
 
     def send(self, member: int, message: bytes) -> bool:
         """Sends a control message, on a best-effort basis. Returns False if there is no link."""
-        return self._links.send_query(member, message)
+        return self.links.send_query(member, message)
 
     def _on_status(self, member: int, message: bytes) -> None:
         status = self._member_statuses.on_status(member, message)
         if status.probe is None:  # 0.9.0, whose hello is the same as that of 0.10.0
-            self._links.refuse_as_too_old(member)
+            self.links.refuse_as_too_old(member)
             return
         self._update_address(member, status.address)
         if status.is_disk_full:
@@ -497,16 +479,16 @@ class Cluster:
     # -- every second
 
     def _send_status(self, status: MemberStatus | None = None) -> None:
-        if others := self._node.core.others:
+        if others := self.node.core.others:
             status = status or self.status()
-            status.probe = self.delays.probe({member: self._links.sent_bytes(member) for member in others})
+            status.probe = self.delays.probe({member: self.links.sent_bytes(member) for member in others})
             message = encode_status(status)
             for member in others:
-                self._links.send_query(member, message)
+                self.links.send_query(member, message)
 
     def reconcile(self) -> None:
         """On the leader, proposes the next change that brings the Raft configuration in line with the documents."""
-        node, core = self._node, self._node.core
+        node, core = self.node, self.node.core
         if not node.can_serve or node.applied_index < self._pending_change:
             return
         members, conf = self._documents, self.conf
@@ -524,7 +506,7 @@ class Cluster:
             log.info("member %d: %s", change.member_id, change.kind.name.lower().replace("_", " "))
 
     def _check_leadership(self) -> None:
-        if self.leader_id is None and self._node.silent_ms > LEADERLESS_AFTER_MS and not self._reported_leaderless:
+        if self.leader_id is None and self.node.silent_ms > LEADERLESS_AFTER_MS and not self._reported_leaderless:
             self._reported_leaderless = True
             log.warning("the cluster has no leader: %s", leaderless_cause(self.view()))
 
@@ -549,7 +531,7 @@ class Cluster:
             elif before.problem:
                 log.info("this member is healthy again")
         self.is_withdrawn = health.delays_clients and self._has_substitute(view)
-        core = self._node.core
+        core = self.node.core
         defers = health.is_unfit and any(judge(voter, view).is_sound for voter in view.voters)
         core.campaign_delay_ticks = UNFIT_DELAY_TIMEOUTS * core.config.election_ticks if defers else 0
         if core.is_leader and not self.is_sole_voter:
@@ -557,7 +539,7 @@ class Cluster:
 
     def _has_substitute(self, view: ClusterView) -> bool:
         """Unlike `status_of`, this needs no outgoing link, which may be the very problem."""
-        heard = {one: status for one in self._node.core.others if (status := self._member_statuses.of(one))}
+        heard = {one: status for one in self.node.core.others if (status := self._member_statuses.of(one))}
         view = replace(view, statuses={**view.statuses, **heard})
         return any(judge(one, view).takes_clients for one in heard)
 
@@ -568,14 +550,14 @@ class Cluster:
             self.step_down(health.problem, sound, SLOW_DRAIN_TIMEOUT_S if health.label == SLOW else 0)
         elif health.is_unfit:
             self.step_down(health.problem)
-        elif health.faster_members and self._reactor.seconds() - self._stepped_down_s >= WINDOW_S:
+        elif health.faster_members and self.reactor.seconds() - self._stepped_down_s >= WINDOW_S:
             self.step_down("it is slow most of the time", health.faster_members, SLOW_DRAIN_TIMEOUT_S)
 
     def step_down(
         self, reason: str, candidates: Collection[int] | None = None, drain_s: float = WRITE_DRAIN_TIMEOUT_S
     ) -> None:
         """Transfers leadership to another member, or to one of `candidates`, if a suitable one exists."""
-        now = self._reactor.seconds()
+        now = self.reactor.seconds()
         if now - self._stepped_down_s < STEP_DOWN_INTERVAL_S:
             return
         successor = self._successor(candidates)
@@ -589,7 +571,7 @@ class Cluster:
 
     def prepare_pause(self, is_urgent: bool) -> bool:
         """Returns whether this member can pause without causing an election. If urgent, a leader steps down."""
-        if not self._node.is_leader or self.is_sole_voter:
+        if not self.node.is_leader or self.is_sole_voter:
             return True
         if is_urgent:
             self.step_down("it is near its memory limit, and has to collect its garbage")
@@ -617,8 +599,8 @@ class Cluster:
     def resign(self) -> Deferred[None]:
         """Transfers leadership before shutdown. Fires when another member leads, or after the timeout."""
         done: Deferred[None] = Deferred()
-        until = self._reactor.seconds() + SHUTDOWN_TRANSFER_TIMEOUT_S
-        successor = self._successor() if self._node.is_leader and not self.is_sole_voter else None
+        until = self.reactor.seconds() + SHUTDOWN_TRANSFER_TIMEOUT_S
+        successor = self._successor() if self.node.is_leader and not self.is_sole_voter else None
         if successor is None:
             done.callback(None)
             return done
@@ -626,11 +608,11 @@ class Cluster:
         self.transfer_to(successor)
 
         def poll() -> None:
-            is_done = not self._node.is_leader and self._node.leader_id is not None
-            if is_done or self._reactor.seconds() >= until:
+            is_done = not self.node.is_leader and self.node.leader_id is not None
+            if is_done or self.reactor.seconds() >= until:
                 done.callback(None)
             else:
-                self._reactor.callLater(POLL_INTERVAL_S, poll)
+                self.reactor.callLater(POLL_INTERVAL_S, poll)
 
         poll()
         return done
@@ -639,10 +621,10 @@ class Cluster:
 
     def _update_own_document(self) -> None:
         """Keeps this member's document up to date, and creates it on the founding server."""
-        if self._document_update.is_running or self._node.leader_id is None:
+        if self._document_update.is_running or self.node.leader_id is None:
             return
         own = self._documents.get(self.member_id)
-        about = self._details()
+        about = self.details()
         reported: dict[str, Any] = {
             "address": self.me.address,
             "version": self.me.version,
@@ -650,7 +632,7 @@ class Cluster:
             "about": about,
         }
         if own is None:
-            if not (self._node.can_serve and self.is_sole_voter):
+            if not (self.node.can_serve and self.is_sole_voter):
                 return
             first = Member(
                 self.member_id,
@@ -663,15 +645,15 @@ class Cluster:
                 joined_ms=int(about.get("started", 0) * 1000),
                 about=about,
             )
-            effects = [*delete_foreign_members(self._catalog, self.cluster_id), first.effect()]
-            self._document_update.start(self._propose, effects)
+            effects = [*delete_foreign_members(self.catalog, self.cluster_id), first.effect()]
+            self._document_update.start(self.propose, effects)
         elif not own.is_removed and with_reported_fields(own, reported) != own:
             query = update_member(self.member_id, reported)
             self._document_update.start(self.fibers.run_task, lambda: self.run_query(query))
 
     def run_query(self, body: bytes) -> Any:
         """Runs an internal query on the leader. Must be called in a fiber. Raises ReqlError."""
-        answer = self._forwarder.start(body, QueryContext("admin", SERVER_ADDRESS, 0, self.fibers))
+        answer = self.forwarder.start(body, QueryContext("admin", SERVER_ADDRESS, 0, self.fibers))
         assert isinstance(answer, Response) and answer.kind == ATOM, answer
         result = orjson.loads(answer.items[0])
         if isinstance(result, dict) and result.get("errors"):

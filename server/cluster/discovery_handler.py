@@ -7,6 +7,7 @@ needs a quorum.
 import logging
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Final
 
 from twisted.internet.defer import Deferred, succeed
@@ -37,6 +38,7 @@ INVITATION_HOURS: Final = 1  # lifetime of an invitation that a crash left behin
 KEY_BYTES: Final = 32
 
 
+@dataclass(eq=False, repr=False)
 class DiscoveryHandler:
     """Answers peer discovery requests.
 
@@ -47,19 +49,11 @@ class DiscoveryHandler:
         predecessor: see `PeerState`.
     """
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        secret: bytes,
-        names: tuple[str, ...],
-        last_entry: Callable[[], tuple[int, int]],
-        predecessor: str,
-    ) -> None:
-        self._last_entry = last_entry
-        self._predecessor = predecessor
-        self._cluster = cluster
-        self._secret = secret
-        self._names = names
+    cluster: Cluster
+    secret: bytes
+    names: tuple[str, ...]
+    last_entry: Callable[[], tuple[int, int]]
+    predecessor: str
 
     def answer(self, data: bytes) -> Deferred[bytes]:
         """Returns the encoded response to a request. Never fails."""
@@ -68,13 +62,13 @@ class DiscoveryHandler:
         except UNDECODABLE:
             return succeed(encode_peer_message(AdmissionRefused("the servers' versions are incompatible")))
         if not isinstance(request, AdmissionRequest):
-            me = self._cluster.me
-            replica = ReplicaState(me.member_id, *self._last_entry(), self._cluster.leader_id is not None)
+            me = self.cluster.me
+            replica = ReplicaState(me.member_id, *self.last_entry(), self.cluster.leader_id is not None)
             state = PeerState(
-                me.server_id, me.name, self._names, me.cluster_id, replica=replica, predecessor=self._predecessor
+                me.server_id, me.name, self.names, me.cluster_id, replica=replica, predecessor=self.predecessor
             )
             return succeed(encode_peer_message(state))
-        admitting: Deferred[Any] = self._cluster.fibers.run_task(lambda: self._admit(request))
+        admitting: Deferred[Any] = self.cluster.fibers.run_task(lambda: self._admit(request))
         return admitting.addErrback(self._refused, request).addCallback(encode_peer_message)
 
     def _refused(self, failure: Failure, request: AdmissionRequest) -> PeerResponse:
@@ -89,7 +83,7 @@ class DiscoveryHandler:
 
     def _admit(self, request: AdmissionRequest) -> Admitted:
         """Runs in a fiber. Raises JoinRefused or the leader's error."""
-        cluster = self._cluster
+        cluster = self.cluster
         if cluster.member_id not in cluster.members:
             raise JoinRefused("This member has just started.")
         if cluster.leader_id is None:
@@ -110,6 +104,6 @@ class DiscoveryHandler:
         invitation = secrets.token_hex(16)
         row = {"id": invitation, "key": secrets.token_hex(KEY_BYTES), "hours": INVITATION_HOURS, "learner": is_learner}
         cluster.run_query(insert_row(INVITATIONS, row))
-        joined = add_member(cluster, self._secret, request, invitation)
+        joined = add_member(cluster, self.secret, request, invitation)
         cluster.run_query(delete_row(INVITATIONS, invitation))
-        return Admitted(cluster.cluster_id, joined.member_id, joined.name, self._secret, joined.addresses)
+        return Admitted(cluster.cluster_id, joined.member_id, joined.name, self.secret, joined.addresses)

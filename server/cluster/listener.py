@@ -6,6 +6,7 @@ size limit.
 
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -56,6 +57,7 @@ class DiscoveryEndpoint(NamedTuple):
     answer: Callable[[bytes], Deferred[bytes]]
 
 
+@dataclass(eq=False, repr=False)
 class ClusterPortFactory(Factory):
     """The cluster port's factory, in front of the factory for links.
 
@@ -66,19 +68,13 @@ class ClusterPortFactory(Factory):
 
     noisy = False
 
-    def __init__(
-        self,
-        links: Factory,
-        answer: JoinResponder,
-        reactor: Timers,
-        log_refusal: Callable[[str, str], object] = lambda address, problem: None,
-        peers: DiscoveryEndpoint | None = None,
-    ) -> None:
-        self.links = links
-        self.peers = peers
-        self.log_refusal = log_refusal
-        self.answer = answer
-        self.reactor = reactor
+    links: Factory
+    answer: JoinResponder
+    reactor: Timers
+    log_refusal: Callable[[str, str], object] = lambda address, problem: None
+    peers: DiscoveryEndpoint | None = None
+
+    def __post_init__(self) -> None:
         self.unidentified = 0
 
     def buildProtocol(self, addr: Any) -> ClusterPortConnection | None:

@@ -14,6 +14,7 @@ The monitor samples once per second, so queries and writes do no work for it.
 import time
 from collections import Counter, deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from enum import StrEnum
 from itertools import islice
 from operator import attrgetter
@@ -76,6 +77,7 @@ _SYNC_S: Final[Callable[[_Second], float]] = attrgetter("sync_s")
 _IS_SLOW: Final[Callable[[_Second], bool]] = attrgetter("is_slow")
 
 
+@dataclass(eq=False, repr=False)
 class ProgressMonitor:
     """Call `tick` once per second.
 
@@ -84,23 +86,16 @@ class ProgressMonitor:
         engine_activity: Returns a value that changes for as long as the storage engine works in the background.
     """
 
-    def __init__(
-        self,
-        node: Node,
-        store: LogStore,
-        newest_stall_ms: Callable[[], float],
-        engine_activity: Callable[[], object],
-        seconds: MonotonicClock,
-        cpu_seconds: Callable[[], float] = time.thread_time,
-    ) -> None:
+    node: Node
+    store: LogStore
+    newest_stall_ms: Callable[[], float]
+    engine_activity: Callable[[], object]
+    seconds: MonotonicClock
+    cpu_seconds: Callable[[], float] = time.thread_time
+
+    def __post_init__(self) -> None:
         self.progress = Progress(measured_seconds=0)
-        self._node = node
-        self._store = store
-        self._newest_stall_ms = newest_stall_ms
-        self._engine_activity = engine_activity
-        self._seconds = seconds
-        self._cpu_seconds = cpu_seconds
-        self._ticked_s, self._cpu_s = seconds(), cpu_seconds()
+        self._ticked_s, self._cpu_s = self.seconds(), self.cpu_seconds()
         self._history: deque[_Second] = deque(maxlen=HISTORY_S)
         self._step: tuple[Cause, object] | None = None
         self._wait_s = self._write_s = 0.0
@@ -117,7 +112,7 @@ class ProgressMonitor:
         return sum(map(_IS_SLOW, self._history))
 
     def tick(self) -> None:
-        now_s, cpu_s = self._seconds(), self._cpu_seconds()
+        now_s, cpu_s = self.seconds(), self.cpu_seconds()
         elapsed_s, used_s = now_s - self._ticked_s, cpu_s - self._cpu_s
         self._ticked_s, self._cpu_s = now_s, cpu_s
         second = self._last_second(is_starved=used_s < STARVED_UTILIZATION * elapsed_s)
@@ -130,7 +125,7 @@ class ProgressMonitor:
             # After a pause of the whole process, this tick may run before the sync's completion is read.
             self._wait_s += min(elapsed_s, MAX_STEP_S / 2)
             if step[0] is Cause.ENGINE:
-                self._activity.append(self._engine_activity())
+                self._activity.append(self.engine_activity())
         window = list(islice(reversed(self._history), WINDOW_S))
         lost = Counter(one.lost_to for one in window if one.lost_to)
         lost_to = max(lost, key=lost.__getitem__, default=None)
@@ -145,7 +140,7 @@ class ProgressMonitor:
         )
 
     def _last_second(self, is_starved: bool) -> _Second:
-        timer, stall_s = self._store.sync_times, self._newest_stall_ms() / 1000
+        timer, stall_s = self.store.sync_times, self.newest_stall_ms() / 1000
         sync_s, write_s = timer.longest_s(), max(timer.longest_write_s, self._write_s)
         self._write_s, timer.longest_write_s = timer.longest_write_s, 0.0  # a stall is also visible for two ticks
         # The two causes imitate each other. The event loop reads a sync's completion, so a stall lengthens the sync.
@@ -155,15 +150,15 @@ class ProgressMonitor:
             lost_to = Cause.DISK if write_s >= stall_s / 2 else Cause.CPU
         if sync_s - stall_s >= SLOW_SYNC_S:
             lost_to = Cause.DISK
-        return _Second(max(sync_s, write_s), max(sync_s, stall_s) > SLOW_S, lost_to, self._node.is_leader)
+        return _Second(max(sync_s, write_s), max(sync_s, stall_s) > SLOW_S, lost_to, self.node.is_leader)
 
     def _current_step(self) -> tuple[Cause, object] | None:
         """What the log waits for, and a value that changes when that advances."""
-        node = self._node
+        node = self.node
         if node.is_paused or node.is_installing:
             return None  # applying was stopped on purpose
         oldest = node.applied_index + 1
-        if oldest > self._store.synced_index:
+        if oldest > self.store.synced_index:
             return (Cause.DISK, node.sync_count) if node.is_syncing else None  # without entries, it may sync a vote
         if oldest <= node.core.log.committed:
             return Cause.ENGINE, (oldest, node.unfinished_count)

@@ -9,6 +9,7 @@ import ipaddress
 import logging
 import socket
 import time
+from dataclasses import dataclass
 from threading import Event
 from typing import Any, Final
 
@@ -111,32 +112,21 @@ def _timed_out(request: HttpRequest) -> HttpFailure:
     return HttpFailure(f"timed out after {seconds}.{rest:03} seconds", in_time=False)
 
 
+@dataclass(eq=False, repr=False)
 class HttpExchange:
     """One request with all its retries, run in one thread. Setting `aborted` aborts it."""
 
-    def __init__(
-        self,
-        request: HttpRequest,
-        private_addresses: bool,
-        max_bytes: int,
-        agent: str,
-        ca_file: str = "",
-        proxy: str = "",
-    ) -> None:
-        """Prepares a request.
+    request: HttpRequest
+    private_addresses: bool
+    max_bytes: int
+    agent: str
+    ca_file: str = ""  # the certificates to trust instead of the default ones
+    proxy: str = ""  # a URL. Only for trusted requests, since the address check would see only the proxy
 
-        Args:
-            ca_file: The certificates to trust instead of the default ones.
-            proxy: A proxy URL. Only for trusted requests, since the address check would see only the proxy.
-        """
-        self._proxy = proxy
+    def __post_init__(self) -> None:
         self.aborted = Event()
-        self._request = request
-        self._private_addresses = private_addresses
-        self._max_bytes = max_bytes
-        self._agent = agent
-        self._ca_file = ca_file or certifi.where()
-        self._deadline = time.monotonic() + request.timeout_ms / 1000
+        self._ca_file = self.ca_file or certifi.where()
+        self._deadline = time.monotonic() + self.request.timeout_ms / 1000
         self._refused: str | None = None  # the address that was blocked
         self._is_too_long = False
         self._lines: list[str] = []
@@ -144,7 +134,7 @@ class HttpExchange:
 
     def run(self) -> HttpResponse:
         """Raises HttpFailure."""
-        if not self._request.attempts:
+        if not self.request.attempts:
             raise HttpFailure("could not perform, no attempts allowed")
         curl = pycurl.Curl()
         try:
@@ -187,13 +177,13 @@ class HttpExchange:
                 self.aborted.wait(RETRY_DELAY_S)
 
     def _is_final(self, attempt: int) -> bool:
-        return attempt >= self._request.attempts or self.aborted.is_set() or time.monotonic() >= self._deadline
+        return attempt >= self.request.attempts or self.aborted.is_set() or time.monotonic() >= self._deadline
 
     def _failure(self, code: int, message: str = "") -> HttpFailure:
         if code == pycurl.E_OPERATION_TIMEDOUT:
-            return _timed_out(self._request)
+            return _timed_out(self.request)
         if self._is_too_long:
-            return HttpFailure(f"the response is longer than {self._max_bytes} bytes (setting `reql.http_max_bytes`)")
+            return HttpFailure(f"the response is longer than {self.max_bytes} bytes (setting `reql.http_max_bytes`)")
         if self._refused is not None:
             return HttpFailure(
                 f"connections to {self._refused}, which is not a public address, are not allowed "
@@ -204,15 +194,15 @@ class HttpExchange:
     # ---- settings ----------------------------------------------------------------------------------------------
 
     def _prepare(self, curl: Any) -> None:
-        request = self._request
+        request = self.request
         for option, value in (
             (pycurl.URL, request.url.encode()),
             (pycurl.PROTOCOLS, pycurl.PROTO_HTTP | pycurl.PROTO_HTTPS),
             (pycurl.REDIR_PROTOCOLS, pycurl.PROTO_HTTP | pycurl.PROTO_HTTPS),
             (pycurl.HTTP_VERSION, pycurl.CURL_HTTP_VERSION_1_1),
-            (pycurl.USERAGENT, self._agent),
+            (pycurl.USERAGENT, self.agent),
             (pycurl.ACCEPT_ENCODING, ""),
-            (pycurl.PROXY, self._proxy),  # if it is empty, curl ignores the environment too
+            (pycurl.PROXY, self.proxy),  # if it is empty, curl ignores the environment too
             (pycurl.NOPROXY, ""),
             (pycurl.NOSIGNAL, 1),
             (pycurl.COOKIEFILE, ""),
@@ -238,7 +228,7 @@ class HttpExchange:
             curl.setopt(pycurl.COOKIELIST, cookie.encode())
 
     def _prepare_method(self, curl: Any) -> None:
-        method, body = self._request.method, self._request.body or b""
+        method, body = self.request.method, self.request.body or b""
         if method == "GET":
             curl.setopt(pycurl.HTTPGET, 1)
         elif method == "HEAD":
@@ -265,13 +255,13 @@ class HttpExchange:
     def _open_socket(self, purpose: int, curl_address: Any) -> Any:
         family, kind, protocol, address = curl_address
         host = address[0] if isinstance(address, tuple) else ""
-        if not self._private_addresses and not is_public(host):
+        if not self.private_addresses and not is_public(host):
             self._refused = host
             return pycurl.SOCKET_BAD
         return socket.socket(family, kind, protocol)
 
     def _on_body(self, raw: bytes) -> int | None:
-        if len(self._body) + len(raw) > self._max_bytes:
+        if len(self._body) + len(raw) > self.max_bytes:
             self._is_too_long = True
             return -1
         self._body += raw

@@ -15,6 +15,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import KW_ONLY, dataclass
 from time import monotonic
 from typing import Any, Final
 
@@ -33,6 +34,7 @@ def if_unexpected(error: BaseException | None) -> BaseException | None:
     return None if isinstance(error, EXPECTED_ERRORS) else error
 
 
+@dataclass(eq=False, repr=False)
 class BackgroundTask:
     """One kind of background work, of which at most one run is in progress.
 
@@ -43,21 +45,15 @@ class BackgroundTask:
         seconds: the clock that measures postponements.
     """
 
-    def __init__(
-        self,
-        what: str,
-        log: logging.Logger = SERVER_LOG,
-        *,
-        level: int = logging.WARNING,
-        retry_s: float = 0.0,
-        seconds: Callable[[], float] = monotonic,
-    ) -> None:
+    what: str
+    log: logging.Logger = SERVER_LOG
+    _: KW_ONLY
+    level: int = logging.WARNING
+    retry_s: float = 0.0
+    seconds: Callable[[], float] = monotonic
+
+    def __post_init__(self) -> None:
         self.is_running = False
-        self._what = what
-        self._log = log
-        self._level = level
-        self._retry_s = retry_s
-        self._seconds = seconds
         self._due_s: float | None = None
         self._result: Deferred[Any] | None = None
         self._cancellations = 0  # tells the current run from a cancelled one that ends late
@@ -65,11 +61,11 @@ class BackgroundTask:
     @property
     def is_due(self) -> bool:
         """Whether the task is neither running nor postponed."""
-        return not self.is_running and (self._due_s is None or self._seconds() >= self._due_s)
+        return not self.is_running and (self._due_s is None or self.seconds() >= self._due_s)
 
     def postpone(self, delay_s: float) -> None:
         """Makes the next run due `delay_s` from now. This replaces any earlier postponement."""
-        self._due_s = self._seconds() + delay_s
+        self._due_s = self.seconds() + delay_s
 
     def make_due(self) -> None:
         """Ends a postponement."""
@@ -97,7 +93,7 @@ class BackgroundTask:
     @contextmanager
     def running_here(self) -> Iterator[None]:
         """Counts a block as a run, for a caller that waits for the work and handles its errors itself."""
-        assert not self.is_running, self._what
+        assert not self.is_running, self.what
         self.is_running = True
         try:
             yield
@@ -109,12 +105,12 @@ class BackgroundTask:
             self._result, self.is_running = None, False
         if not isinstance(outcome, Failure) or isinstance(outcome.value, CancelledError | asyncio.CancelledError):
             return
-        if self._retry_s:
-            self.postpone(self._retry_s)
+        if self.retry_s:
+            self.postpone(self.retry_s)
         if isinstance(outcome.value, EXPECTED_ERRORS):
-            self._log.log(self._level, "%s was not completed: %s", self._what, outcome.value)
+            self.log.log(self.level, "%s was not completed: %s", self.what, outcome.value)
         else:
-            self._log.error("%s was not completed: %s", self._what, outcome.value, exc_info=outcome.value)
+            self.log.error("%s was not completed: %s", self.what, outcome.value, exc_info=outcome.value)
 
 
 def document_update_task(what: str) -> BackgroundTask:

@@ -6,6 +6,7 @@ up once the requests stop.
 
 import shutil
 from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -69,36 +70,31 @@ class Outcome(msgspec.Struct, tag="outcome", kw_only=True):
 _decoder: Final[msgspec.msgpack.Decoder[Request | Outcome]] = msgspec.msgpack.Decoder(Request | Outcome)
 
 
+@dataclass(eq=False, repr=False)
 class MemberChecks:
     """Sends requests for checks as the leader, and carries them out as a member.
 
     `scrub` checks all of this server's files at full speed.
     """
 
-    def __init__(
-        self,
-        server: ServerContext,
-        health: StorageHealth,
-        runner: CheckRunner,
-        checkpoints: Checkpoints,
-        scrub: Callable[[], Awaitable[CheckResult]],
-    ) -> None:
-        self._server = server
-        self._health = health
-        self._runner = runner
-        self._checkpoints = checkpoints
-        self._scrub = scrub
-        self._seconds = server.launcher.seconds
+    server: ServerContext
+    health: StorageHealth
+    runner: CheckRunner
+    checkpoints: Checkpoints
+    scrub: Callable[[], Awaitable[CheckResult]]
+
+    def __post_init__(self) -> None:
+        self._seconds = self.server.launcher.seconds
         self._replies: dict[int, tuple[float, Outcome]] = {}
         self._task = BackgroundTask("a check for the leader")
         self._request, self._outcome, self._requested_s = Request(id="", task=""), Outcome(id=""), 0.0
-        server.cluster.add_handler(Control.STORAGE_CHECK, self._on_message)
+        self.server.cluster.add_handler(Control.STORAGE_CHECK, self._on_message)
 
     # -- the leader
 
     async def gather(self, request: Request, members: Collection[int], until_ready: bool = False) -> dict[int, Outcome]:
         """Sends a request until each member has finished or fallen silent, and returns their outcomes."""
-        cluster, began_s = self._server.cluster, self._seconds()
+        cluster, began_s = self.server.cluster, self._seconds()
         outcomes: dict[int, Outcome] = {}
         while waiting := [member for member in members if member not in outcomes]:
             for member in members if until_ready else waiting:
@@ -106,7 +102,7 @@ class MemberChecks:
                     self._replies[member] = self._seconds(), self._answer(member, request)
                 else:
                     cluster.send(member, Control.STORAGE_CHECK + msgspec.msgpack.encode(request))
-            await self._runner.sleep(min(POLL_S + (self._seconds() - began_s) / 10, MAX_POLL_S))
+            await self.runner.sleep(min(POLL_S + (self._seconds() - began_s) / 10, MAX_POLL_S))
             for member in waiting:
                 heard_s, reply = self._replies.get(member, (0.0, None))
                 if reply and reply.id == request.id and (reply.is_done or (until_ready and reply.is_ready)):
@@ -123,7 +119,7 @@ class MemberChecks:
             self._replies[member] = self._seconds(), message
         else:
             outcome = self._answer(member, message)
-            self._server.cluster.send(member, Control.STORAGE_CHECK + msgspec.msgpack.encode(outcome))
+            self.server.cluster.send(member, Control.STORAGE_CHECK + msgspec.msgpack.encode(outcome))
 
     # -- each member
 
@@ -143,7 +139,7 @@ class MemberChecks:
         A former leader may finish its check, but not interrupt that of its successor.
         """
         is_new = request.id != self._request.id
-        if is_new and self._task.is_running and member != self._server.cluster.leader_id:
+        if is_new and self._task.is_running and member != self.server.cluster.leader_id:
             return Outcome(id=request.id, is_done=True, problems=["not checked: the leader has changed"])
         self._request, self._requested_s = request, self._seconds()
         if is_new:
@@ -153,16 +149,16 @@ class MemberChecks:
         return self._outcome
 
     async def _work(self, request: Request, outcome: Outcome) -> None:
-        directory, health = self._server.directory, self._health
+        directory, health = self.server.directory, self.health
         try:
             if request.task == "verdict":
-                if request.rows.get(self._server.cluster.member_id) == directory.rows.name:
+                if request.rows.get(self.server.cluster.member_id) == directory.rows.name:
                     health.report(Damage(DIVERGENT, directory.rows, request.reason))
             elif request.task == "digest":
                 if health.damage is None:
                     await self._digest(request, outcome)
-            elif not self._server.node.is_paused or health.damage is None:
-                result = await self._scrub()
+            elif not self.server.node.is_paused or health.damage is None:
+                result = await self.scrub()
                 outcome.read_bytes = result.read_bytes
                 outcome.problems += [f"damaged: {one.as_finding(directory.path)}" for one in result.history]
             if health.damage is not None:
@@ -174,8 +170,8 @@ class MemberChecks:
             outcome.is_done = True
 
     async def _digest(self, request: Request, outcome: Outcome) -> None:
-        server, scratch, copy = self._server, self._health.scratch, self._copy(outcome)
-        self._checkpoints.check_links(scratch)
+        server, scratch, copy = self.server, self.health.scratch, self._copy(outcome)
+        self.checkpoints.check_links(scratch)
         await deferToThread(server.machine.flush)
         outcome.is_ready, until_s = True, self._seconds() + ENTRY_TIMEOUT_S
         try:
@@ -183,9 +179,9 @@ class MemberChecks:
                 has_passed = 0 < self._request.committed_index <= server.node.applied_index
                 if outcome.problems or has_passed or self._seconds() > until_s:
                     raise RewindError("it has no copy of the state that is compared")
-                await self._runner.sleep(POLL_S)
+                await self.runner.sleep(POLL_S)
             rate = server.settings.storage.scrub_bytes_per_second if request.is_paced else 0
-            result = await self._runner.run(
+            result = await self.runner.run(
                 CheckStorage(
                     rows=copy, log_index=outcome.log_index, scratch=scratch, with_digests=True, bytes_per_s=rate
                 )
@@ -193,7 +189,7 @@ class MemberChecks:
         finally:
             deferToThread(shutil.rmtree, copy, ignore_errors=True)
         if result.rows is not None:
-            self._health.suspect(ANY_FILE if result.rows.path == copy else result.rows.path.name)
+            self.health.suspect(ANY_FILE if result.rows.path == copy else result.rows.path.name)
             raise RewindError(str(result.rows))
         outcome.digests = result.digests
 
@@ -202,7 +198,7 @@ class MemberChecks:
 
         Must be called while the applied state is exactly that after the entry which names a request.
         """
-        outcome, engine = self._outcome, self._server.machine.engine
+        outcome, engine = self._outcome, self.server.machine.engine
         if outcome.id != request_id or not outcome.is_ready or outcome.is_done or outcome.log_index:
             return  # also after a snapshot, which has cancelled the check
         assert isinstance(engine, RocksEngine)
@@ -210,10 +206,10 @@ class MemberChecks:
             engine.check_ingest_room()  # or the flush might wait for compactions
             if engine.sizes()["memtable_bytes"] > MAX_UNFLUSHED_BYTES:
                 raise Overloaded("it is busy with writes")
-            outcome.rows = self._server.directory.rows.name
-            outcome.log_index = self._server.machine.checkpoint(self._copy(outcome))
+            outcome.rows = self.server.directory.rows.name
+            outcome.log_index = self.server.machine.checkpoint(self._copy(outcome))
         except (RewindError, OSError) as error:
             outcome.problems.append(f"not checked: {error}")
 
     def _copy(self, outcome: Outcome) -> Path:
-        return self._health.scratch / f"made-digest-{outcome.id.encode().hex()}"
+        return self.health.scratch / f"made-digest-{outcome.id.encode().hex()}"

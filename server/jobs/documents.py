@@ -6,6 +6,7 @@ version must be computed while holding the catalog lock: in `SystemDocuments.cha
 
 import logging
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from itertools import count
 from typing import Final, NamedTuple, NotRequired, Protocol, TypedDict
 
@@ -69,6 +70,7 @@ class Lock(Protocol):
     def run(self, change: Callable[[], Deferred[None]], /) -> Deferred[None]: ...
 
 
+@dataclass(eq=False, repr=False)
 class SystemDocuments:
     """Reads and writes the system documents of a running server.
 
@@ -79,21 +81,14 @@ class SystemDocuments:
         changed: wakes the changefeeds on system tables.
     """
 
-    def __init__(
-        self,
-        catalog: Callable[[], Catalog],
-        propose: Callable[[list[Effect]], Deferred[None]],
-        is_leader: Callable[[], bool],
-        now_ms: Callable[[], int],
-        changed: Callable[[], None],
-        lock: Lock,
-    ) -> None:
-        self.catalog = catalog
-        self.is_leader = is_leader
-        self.now_ms = now_ms
-        self.changed = changed
-        self._propose = propose
-        self._lock = lock
+    catalog: Callable[[], Catalog]
+    propose: Callable[[list[Effect]], Deferred[None]]
+    is_leader: Callable[[], bool]
+    now_ms: Callable[[], int]
+    changed: Callable[[], None]
+    lock: Lock
+
+    def __post_init__(self) -> None:
         self._event_numbers = count()
         self.queues = QueueRegistry()
         self.job_waiters: set[object] = set()  # the fibers of the queries that wait for a job
@@ -112,7 +107,7 @@ class SystemDocuments:
 
         def propose() -> Deferred[None]:
             effects = list(make_effects(self.catalog()))
-            return self._propose(effects) if effects else succeed(None)
+            return self.propose(effects) if effects else succeed(None)
 
         def log_failure(failure: Failure) -> Failure:
             if not isinstance(failure.value, RewindError):
@@ -121,7 +116,7 @@ class SystemDocuments:
                 log.warning("could not update system documents: %s", failure.value)
             return failure
 
-        return self._lock.run(propose).addErrback(log_failure)
+        return self.lock.run(propose).addErrback(log_failure)
 
     def update[DocumentT: Document](
         self, collection: Collection[DocumentT], key: str, modify: Callable[[DocumentT], DocumentT]

@@ -11,6 +11,7 @@ jobs continue. A job whose effect is outside the log is first compared with that
 import logging
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from copy import copy
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, Self
 from uuid import uuid4
 
@@ -249,6 +250,7 @@ class Job[JobT: JobDocument]:
 type Work[JobT: JobDocument] = Callable[[Job[JobT]], Coroutine[Any, Any, JobT]]
 
 
+@dataclass(eq=False, repr=False)
 class JobQueue[JobT: JobDocument]:
     """The queue of one job table. It registers itself in `documents.queues`, which drives it.
 
@@ -260,31 +262,24 @@ class JobQueue[JobT: JobDocument]:
             Interrupted.
     """
 
-    def __init__(
-        self,
-        collection: Collection[JobT],
-        documents: SystemDocuments,
-        *,
-        seconds: MonotonicClock,
-        work: Work[JobT],
-        describe: Callable[[JobT], LogEvent],
-        recover: Work[JobT] | None = None,
-    ) -> None:
-        self.collection = collection
-        self.documents = documents
-        self.seconds = seconds
+    collection: Collection[JobT]
+    documents: SystemDocuments
+    _: KW_ONLY
+    seconds: MonotonicClock
+    work: Work[JobT]
+    describe: Callable[[JobT], LogEvent]
+    recover: Work[JobT] | None = None
+
+    def __post_init__(self) -> None:
         self.running: Job[JobT] | None = None
         self.holds = 0  # no job starts while this is positive
-        self._work = work
-        self._recover = recover
-        self._describe = describe
         self._waiters: dict[str, list[Callable[..., None]]] = {}
         self._deletion: tuple[str, str] = ("", "")  # the ID and the reason of the last cancellation
         self._postponed: set[str] = set()
         self._woken_s = 0.0
         self._has_recovered = False  # whether the jobs that an earlier leader left running were handled
         self._is_stopped = False
-        documents.queues[collection.name] = self
+        self.documents.queues[self.collection.name] = self
 
     def jobs(self) -> list[JobT]:
         """Returns all jobs, with the live progress of the running one."""
@@ -393,7 +388,7 @@ class JobQueue[JobT: JobDocument]:
 
     def final_effects(self, row: JobT, catalog: Catalog, may_retry: bool = False) -> Iterator[Effect]:
         """Yields the effects that report a job's outcome, and that store it if the job still has its row."""
-        yield from self.documents.log_event(*self._describe(row))
+        yield from self.documents.log_event(*self.describe(row))
         if not self.has_row(row, catalog):
             return
         yield self.collection.put(catalog, row.id, row)
@@ -449,8 +444,8 @@ class JobQueue[JobT: JobDocument]:
         for row in self.documents.all(self.collection).values():
             if row.finished is not None or self._is_running(row.id):
                 continue
-            if row.state == RUNNING and self._recover is not None and row.started is not None:
-                self._start_recovery(row, row.started, self._recover)
+            if row.state == RUNNING and self.recover is not None and row.started is not None:
+                self._start_recovery(row, row.started, self.recover)
                 continue
             if row.state == RUNNING:
                 ended = replace(row, state=FAILED, finished=self._now(), error=INTERRUPTED)
@@ -479,7 +474,7 @@ class JobQueue[JobT: JobDocument]:
         try:
             row = await outcome
             may_continue = row is not None
-            if isinstance(job.failure, SteppedDown) and self._recover and self.documents.is_leader():
+            if isinstance(job.failure, SteppedDown) and self.recover and self.documents.is_leader():
                 self._has_recovered = False  # this server leads again, and recovers the job as any other leader would
             elif row is not None and not self._is_stopped:
                 may_continue = await self._end(row, job.failure, job)
@@ -508,7 +503,7 @@ class JobQueue[JobT: JobDocument]:
             return None
         if not is_queued:
             return None
-        return await self._result(job, self._work)
+        return await self._result(job, self.work)
 
     async def _result(self, job: Job[JobT], work: Work[JobT]) -> JobT:
         """Runs a job that the log has as running, and returns its final document."""
@@ -555,7 +550,7 @@ class JobQueue[JobT: JobDocument]:
                     row = replace(row, error=describe(row.error))
                 yield from self.final_effects(row, catalog, may_retry)
             yield from self._trim(row.id, catalog)
-            (log.info if row.state == SUCCESSFUL else log.error)("%s", self._describe(row).message)
+            (log.info if row.state == SUCCESSFUL else log.error)("%s", self.describe(row).message)
 
         try:
             await self.documents.change(effects)

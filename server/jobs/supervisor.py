@@ -1,6 +1,7 @@
 """Supervises a long-running worker: tracks its last failure and delays restarts with exponential backoff."""
 
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
 from rewinddb.model.backoff import Backoff
@@ -8,6 +9,7 @@ from rewinddb.server.jobs.launcher import Worker, WorkerLauncher
 from rewinddb.server.jobs.messages import WorkerRequest
 
 
+@dataclass(eq=False, repr=False)
 class Supervisor[EventT, CommandT]:
     """Runs at most one worker at a time. Its owner calls `start` periodically if `is_due`.
 
@@ -20,19 +22,14 @@ class Supervisor[EventT, CommandT]:
         failure: the reason for the last failure, until `mark_healthy` is called; otherwise "".
     """
 
-    def __init__(
-        self,
-        launcher: WorkerLauncher,
-        backoff: Backoff,
-        *,
-        on_event: Callable[[EventT], object],
-        on_failure: Callable[[str, bool], object],
-    ) -> None:
+    launcher: WorkerLauncher
+    backoff: Backoff
+    _: KW_ONLY
+    on_event: Callable[[EventT], object]
+    on_failure: Callable[[str, bool], object]
+
+    def __post_init__(self) -> None:
         self.failure = ""
-        self._launcher = launcher
-        self._backoff = backoff
-        self._on_event = on_event
-        self._on_failure = on_failure
         self._worker: Worker[Any, CommandT] | None = None
         self._restart_at_s = float("-inf")
 
@@ -43,19 +40,19 @@ class Supervisor[EventT, CommandT]:
     @property
     def is_due(self) -> bool:
         """Whether no worker is running and the delay after the last failure has passed."""
-        return self._worker is None and self._launcher.seconds() >= self._restart_at_s
+        return self._worker is None and self.launcher.seconds() >= self._restart_at_s
 
     @property
     def silent_s(self) -> float:
         """The time since the running worker's last output, or 0 if there is none."""
-        return 0.0 if self._worker is None else self._launcher.seconds() - self._worker.last_output_s
+        return 0.0 if self._worker is None else self.launcher.seconds() - self._worker.last_output_s
 
     def start(self, request: WorkerRequest[Any, EventT, CommandT]) -> None:
         """Starts a worker now, replacing any that is running."""
 
         def on_event(event: EventT) -> None:
             if self._worker is worker:
-                self._on_event(event)
+                self.on_event(event)
 
         def on_exit(reason: str) -> None:
             if self._worker is worker:
@@ -63,7 +60,7 @@ class Supervisor[EventT, CommandT]:
                 self._record_failure(reason)
 
         self.stop("The worker process was replaced.")
-        self._worker = worker = self._launcher.start(request, on_event)
+        self._worker = worker = self.launcher.start(request, on_event)
         worker.done.addCallbacks(
             lambda result: on_exit("The worker process exited."), lambda failure: on_exit(str(failure.value))
         )
@@ -88,7 +85,7 @@ class Supervisor[EventT, CommandT]:
     def mark_healthy(self) -> None:
         """Clears the last failure and resets the backoff."""
         self.failure = ""
-        self._backoff.reset()
+        self.backoff.reset()
 
     def reset(self, reason: str) -> None:
         """Stops the worker and forgets earlier failures, so that the next one is due immediately."""
@@ -98,5 +95,5 @@ class Supervisor[EventT, CommandT]:
 
     def _record_failure(self, reason: str) -> None:
         is_new, self.failure = reason != self.failure, reason
-        self._restart_at_s = self._launcher.seconds() + self._backoff.next_delay_s()
-        self._on_failure(reason, is_new)
+        self._restart_at_s = self.launcher.seconds() + self.backoff.next_delay_s()
+        self.on_failure(reason, is_new)

@@ -5,6 +5,7 @@ monitors fail on unknown ones. Backup jobs have their own tables.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
+from dataclasses import dataclass
 from typing import Final, NotRequired, Protocol, TypedDict
 from uuid import UUID, uuid5
 
@@ -59,6 +60,7 @@ class QuerySource(Protocol):
     def kill(self, query_id: str) -> bool: ...
 
 
+@dataclass(eq=False, repr=False)
 class JobsTable:
     """The `jobs` table of one server.
 
@@ -68,20 +70,14 @@ class JobsTable:
         seconds: A monotonic clock.
     """
 
-    def __init__(
-        self,
-        system: SystemTables,
-        queries: Sequence[QuerySource],
-        sizes: Callable[[], dict[str, int]],
-        seconds: MonotonicClock,
-        caller: FindCaller = lambda: None,
-    ) -> None:
-        self._caller = caller
-        self._system = system
-        self._queries = queries
-        self._sizes = sizes
-        self._seconds = seconds
-        self._started_s = seconds()
+    system: SystemTables
+    queries: Sequence[QuerySource]
+    sizes: Callable[[], dict[str, int]]
+    seconds: MonotonicClock
+    caller: FindCaller = lambda: None
+
+    def __post_init__(self) -> None:
+        self._started_s = self.seconds()
         self._building_since: dict[int, float] = {}
 
     def definition(self) -> SystemTable:
@@ -95,7 +91,7 @@ class JobsTable:
 
     def index_build_started(self, index_id: int) -> None:
         """Records the start time of a secondary index build."""
-        self._building_since[index_id] = self._seconds()
+        self._building_since[index_id] = self.seconds()
 
     def _row(self, env: Env, key: object, identifier_format: str) -> Row | None:
         if not isinstance(key, list) or len(key) != 2 or not is_uuid(key[1]):
@@ -104,25 +100,25 @@ class JobsTable:
 
     def _rows(self, env: Env, identifier_format: str, query_id: str = "") -> Iterator[Row]:
         """Yields this server's rows. With a `query_id`, it skips the other queries."""
-        servers = [self._system.own(env.data.catalog).identifier(identifier_format)]
-        for queries in self._queries:
+        servers = [self.system.own(env.data.catalog).identifier(identifier_format)]
+        for queries in self.queries:
             for query in queries.running(query_id):
                 if may_see(env, query.user):
                     env.maybe_yield()
                     yield dict(_query_row(query, servers))
         if env.permissions is None:
             yield from self._index_builds(env, identifier_format, servers)
-            if self._sizes().get("running_compactions"):
+            if self.sizes().get("running_compactions"):
                 yield {
                     "duration_sec": None,
-                    "id": ["disk_compaction", str(uuid5(COMPACTION_JOB_NAMESPACE, self._system.server_info.server_id))],
+                    "id": ["disk_compaction", str(uuid5(COMPACTION_JOB_NAMESPACE, self.system.server_info.server_id))],
                     "info": {},
                     "servers": servers,
                     "type": "disk_compaction",
                 }
 
     def _index_builds(self, env: Env, identifier_format: str, servers: list[str]) -> Iterator[Row]:
-        now_s = self._seconds()
+        now_s = self.seconds()
         catalog = env.data.catalog.snapshot()
         building = [index_id for index_id in catalog.index_tables if not env.data.index_ready(index_id)]
         since = {one: self._building_since.get(one, self._started_s) for one in building}
@@ -142,7 +138,7 @@ class JobsTable:
             }
 
     def _is_caller(self, row: Row) -> bool:
-        query = self._caller() if row["type"] == "query" else None
+        query = self.caller() if row["type"] == "query" else None
         return query is not None and _address(row) == query.address and row["info"]["query"] == query_text(query.body)
 
     def _write(self, change: RowChange) -> Row | None:
@@ -154,7 +150,7 @@ class JobsTable:
         if key[0] != "query":
             raise ReqlOpFailedError(f"Jobs of type `{key[0]}` cannot be interrupted.")
         if change.old is not None:  # None unless the user may see the row
-            any(queries.kill(key[1]) for queries in self._queries)
+            any(queries.kill(key[1]) for queries in self.queries)
         return None
 
 

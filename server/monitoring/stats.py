@@ -8,6 +8,7 @@ others'.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final, TypedDict
 
 from rewinddb.model import datum as d
@@ -69,6 +70,7 @@ class RateHistoryRow(TypedDict):
     written_docs_per_sec: list[Number]
 
 
+@dataclass(eq=False, repr=False)
 class StatsTable:
     """The `stats` table of one server.
 
@@ -77,26 +79,15 @@ class StatsTable:
         shares: Returns each table's fraction of those bytes, by table ID.
     """
 
-    def __init__(
-        self,
-        system: SystemTables,
-        data: Replica,
-        *,
-        traffic: TrafficTotals,
-        connections: Clients,
-        sizes: Callable[[], dict[str, int]],
-        shares: Callable[[], Mapping[int, float]],
-        stalls: LoopLag,
-        call_members: CallMembers = no_members,
-    ) -> None:
-        self._system = system
-        self._data = data
-        self._traffic = traffic
-        self._connections = connections
-        self._sizes = sizes
-        self._shares = shares
-        self._stalls = stalls
-        self._call_members = call_members
+    system: SystemTables
+    data: Replica
+    _: KW_ONLY
+    traffic: TrafficTotals
+    connections: Clients
+    sizes: Callable[[], dict[str, int]]
+    shares: Callable[[], Mapping[int, float]]
+    stalls: LoopLag
+    call_members: CallMembers = no_members
 
     def definition(self) -> SystemTable:
         return SystemTable(STATS, self._rows, self._row, is_listed=True)
@@ -111,37 +102,37 @@ class StatsTable:
         if about == REACTOR:
             found[REACTOR] = self._reactor()
         if about == HISTORY:
-            found[HISTORY] = self._traffic.history.averages()
-        catalog = self._data.catalog
+            found[HISTORY] = self.traffic.history.averages()
+        catalog = self.data.catalog
         tables = [*catalog.tables.values()] if about == EVERYTHING else [catalog.tables_by_uuid.get(about)]
         storage = None
         for table in paced(tables, maybe_yield):
             if table is not None:
-                storage = storage or _StorageSizes(self._sizes(), self._shares())
+                storage = storage or _StorageSizes(self.sizes(), self.shares())
                 found[table.uuid] = self._table(table, storage)
         return found
 
     def _server(self) -> Row:
-        tables = self._traffic.all()
+        tables = self.traffic.all()
         return {
-            "client_connections": self._connections.connection_count,
-            "clients_active": self._connections.active,
-            "queries_per_sec": d.number(self._traffic.queries_per_s),
-            "queries_total": self._connections.query_count,
+            "client_connections": self.connections.connection_count,
+            "clients_active": self.connections.active,
+            "queries_per_sec": d.number(self.traffic.queries_per_s),
+            "queries_total": self.connections.query_count,
             **_docs_per_sec(tables),
             **_docs_total(tables),
         }
 
     def _reactor(self) -> Row:
         """The event loop stall statistics."""
-        stalls = self._stalls
+        stalls = self.stalls
         return {
             "longest_stall_ms": d.number(round(stalls.longest_ms(), 1)),
             "stalls_over_50_ms": stalls.long_stall_count,
         }
 
     def _table(self, table: Table, storage: _StorageSizes) -> Row:
-        rates = self._traffic.rates(table.table_id)
+        rates = self.traffic.rates(table.table_id)
         return {
             "query_engine": {**_docs_per_sec([rates]), **_docs_total([rates])},
             "storage_engine": storage.of(table.table_id, rates),
@@ -152,13 +143,13 @@ class StatsTable:
     def _collect(self, env: Env, about: str, servers: Iterable[ClusterServer]) -> StatsByServer:
         """Collects the statistics of those `servers` that reply."""
         ids = {server.server_id for server in servers}
-        own = self._system.server_info.server_id
-        results = dict(self._call_members(env, STATS, about, ids - {own}))
+        own = self.system.server_info.server_id
+        results = dict(self.call_members(env, STATS, about, ids - {own}))
         return {**results, own: self.metrics(about, env.maybe_yield)} if own in ids else results
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
         catalog = env.data.catalog.snapshot()
-        servers = [server for server in self._system.all_servers(catalog) if server.is_reachable]
+        servers = [server for server in self.system.all_servers(catalog) if server.is_reachable]
         results = self._collect(env, EVERYTHING, servers)
         yield _cluster_row(results)
         for server in servers:
@@ -177,7 +168,7 @@ class StatsTable:
         if any(not is_uuid(part) for part in ids):
             return None
         catalog = env.data.catalog
-        servers = {server.server_id: server for server in self._system.all_servers(catalog) if server.is_reachable}
+        servers = {server.server_id: server for server in self.system.all_servers(catalog) if server.is_reachable}
         if kind == "cluster" and not ids:
             return _cluster_row(self._collect(env, SERVER, servers.values()))
         if kind == HISTORY and not ids:

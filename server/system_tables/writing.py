@@ -6,6 +6,7 @@ as an error in the write result, with RethinkDB's message.
 
 from collections.abc import Callable, Hashable, Sequence
 from contextlib import ExitStack
+from dataclasses import dataclass
 from typing import Any, Final
 
 from rewinddb.model import order
@@ -103,23 +104,18 @@ class SystemTableWriter:
             feeds.written(self._source.uuid)
 
 
+@dataclass(eq=False, repr=False)
 class _RowWrite:
     """Turns one row change into effects. Must run with no concurrent catalog change."""
 
-    def __init__(
-        self,
-        writer: SystemTableWriter,
-        find: Callable[[Env, Any], Row | None],
-        key: bytes,
-        decide: ComputeRow,
-        is_key_generated: bool,
-    ) -> None:
-        self._writer = writer
-        self._find = find
-        self._datum = key_from_bytes(key)
-        self._key = key
-        self._decide = decide
-        self._key_is_made = is_key_generated
+    writer: SystemTableWriter
+    find: Callable[[Env, Any], Row | None]
+    key: bytes
+    decide: ComputeRow
+    is_key_generated: bool
+
+    def __post_init__(self) -> None:
+        self._datum = key_from_bytes(self.key)
         self.old: Row | None = None
         self.new: Row | None = None
         self.result: Row | None = None
@@ -128,18 +124,18 @@ class _RowWrite:
 
     def make(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], list[str]]:
         """Returns the effects, and warnings about them."""
-        writer = self._writer
+        writer = self.writer
         env, source = writer._env, writer._source
-        self.old = old = self._find(env, self._datum)
-        self.new = new = self._decide(old)
+        self.old = old = self.find(env, self._datum)
+        self.new = new = self.decide(old)
         if new is not None:
-            check_row(source.primary_key, self._key, old, new)
+            check_row(source.primary_key, self.key, old, new)
         self.change = change = RowChange(
             env,
             self._datum,
             old,
             new,
-            self._key_is_made,
+            self.is_key_generated,
             writer._identifier_format,
             catalog,
             allocate_id,

@@ -218,7 +218,7 @@ class OneServer:
         self.alerts = AlertService(
             self.store,
             duty=lambda: Duty(is_leader=True),
-            issues=lambda: self.issues,
+            current_issues=lambda: self.issues,
             targets=lambda: self.targets,
             source=lambda: AlertSource("alpha", cluster_id),
             send=self.send,

@@ -29,7 +29,7 @@ class World(SmallWorld):
         alerts = AlertService(
             local_store("", lambda text: None, "c1"),
             duty=lambda: Duty(is_leader=True),
-            issues=list,
+            current_issues=list,
             targets=lambda: TARGETS.all(self.machine.catalog),
             source=lambda: AlertSource("alpha", "c1"),
             send=self.send,
