@@ -25,8 +25,6 @@ _NUMBER: Final = re.compile(r"\b(INTEGER|FLOAT)( RANGE)?\b")
 
 
 class SectionOption(click.Option):
-    """An option that belongs to a section of the help page."""
-
     def __init__(self, *names: Any, section: str = OWN_OPTIONS, **more: Any) -> None:
         super().__init__(*names, **more)
         self.section = section

@@ -29,7 +29,6 @@ Terms have the names and numbers of RethinkDB's protocol, in which a method's re
 
 
 def lines() -> Iterator[str]:
-    """Yields the lines of the page."""
     known = [term for term in Term if term not in NOT_TERMS]
     done = [TERMS[term] for term in known if int(term) in TERMS]
     yield from HEADER.format(done=len(done), all=len(known)).splitlines()

@@ -79,7 +79,6 @@ class Demo:
         click.secho(f"\n{self.step_number}. {title}", bold=True)
 
     def run_query(self, text: str, query: Any) -> Any:
-        """Runs a query and shows it."""
         click.echo(f"    {text}")
         return query.run(self.conn)
 

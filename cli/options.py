@@ -112,7 +112,6 @@ load_options = combine(
 
 
 def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
-    """Removes the connection options from `flags` and returns them as a `ConnectionParams`."""
     from rewinddb.dump.driver_client import ConnectionParams
 
     host, port = flags.pop("host_name"), flags.pop("driver_port")

@@ -19,7 +19,6 @@ def format_local_time(iso_time: str) -> str:
 
 
 def localize_times(text: str) -> str:
-    """Applies `format_local_time` to the UTC times in a text."""
     return _DATA_OR_TIME.sub(_localized, text)
 
 

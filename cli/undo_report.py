@@ -203,7 +203,6 @@ def _by_rows(counts: dict[str, int]) -> list[str]:
 def _sample_cells(
     counts: dict[str, int], samples: list[Row], sides: Sequence[str], max_examples: int
 ) -> Iterator[tuple[str, ...]]:
-    """Yields the number of rows and examples for each field."""
     for field in _by_rows(counts):
         examples = [sample for sample in samples if sample["field"] == field][:max_examples]
         heading = (LABELS.get(field, field), f"{counts[field]:,}")
@@ -242,7 +241,6 @@ def _selection_hint(row: Row) -> str:
 
 
 def _conflict_hints(row: Row) -> Iterator[str]:
-    """Yields advice on how to resolve the conflicts."""
     conflicts = row["conflicts"]
     refused = {name for name in row["in_conflict"] if name.startswith("(") and name.endswith(")")}
     if refused:

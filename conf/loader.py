@@ -69,7 +69,6 @@ def _build_section(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any:
 
 
 def _build_sections(cls: type[Any], raw: Any, at: str, errors: list[str]) -> Any:
-    """Builds a list of sections of type `cls`."""
     if raw is None:
         raw = []
     if not isinstance(raw, list):
@@ -137,7 +136,6 @@ def _check_variables(value: Any, limits: Mapping[str, Any]) -> str:
 
 
 def describe_value(value: Any) -> str:
-    """Formats a value for an error message."""
     kind = {bool: "", int: "", str: "the string ", float: "the number ", type(None): "nothing"}.get(type(value))
     if kind is None:
         return "a list" if isinstance(value, list) else "a section" if isinstance(value, dict) else f"{value}"

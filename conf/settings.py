@@ -256,8 +256,6 @@ class Logging:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """All settings of one server process."""
-
     server: Server = Server()
     driver: Driver = Driver()
     cluster: Cluster = Cluster()

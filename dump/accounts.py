@@ -87,7 +87,6 @@ def _write_credentials(session: DriverSession, name: str, user: dict[str, Any]) 
 
 
 def _existing_scopes(session: DriverSession) -> set[TableName]:
-    """All databases and tables."""
     tables = table_configs(session)
     return {*tables, *map(TableName, [SYSTEM_DATABASE, *session.run("list dbs", r.db_list())])}
 

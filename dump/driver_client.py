@@ -239,7 +239,6 @@ def abort_connection(connection: Any) -> None:
 
 
 def get_socket(connection: Any) -> Any:
-    """The socket of a connection."""
     return connection._instance._socket._socket
 
 

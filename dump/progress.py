@@ -77,14 +77,12 @@ class ProgressBar:
                 self._draw()
 
     def measure_by_rows(self, total: int) -> None:
-        """Measures progress in rows, out of `total`, from now on."""
         with self._lock:
             self._by_rows = True
             if self._progress is not None and self._task is not None:
                 self._progress.update(self._task, total=max(total, 1))
 
     def start_phase(self, title: str, total_parts: int | None) -> None:
-        """Restarts the bar for another phase."""
         with self._lock:
             self.parts = 0
             self._by_rows = False

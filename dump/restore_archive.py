@@ -352,7 +352,6 @@ class _ArchiveRestore:
             spool.close()
 
     def _load(self, path: ArchivePath, read: Callable[[int], bytes]) -> None:
-        """Passes one table's rows to the writers."""
         name = path.table
         assert name is not None
         table = self._tables[name]

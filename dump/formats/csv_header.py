@@ -133,7 +133,6 @@ def name_columns(names: list[str]) -> list[str]:
 
 
 def column_count_error(fields: list[str], columns: list[str], line: int, name: str, hint: str = "") -> UnfitArchive:
-    """Returns the error for a record with the wrong number of fields."""
     if fields == ["```"]:
         hint = "Remove the lines of the Markdown code fence around the table."
     return UnfitArchive(
@@ -183,7 +182,6 @@ def format_fields(fields: list[str]) -> str:
 
 
 def format_delimiter(delimiter: str | None) -> str:
-    """Formats a delimiter as it is typed after --delimiter."""
     if delimiter is None or delimiter.isprintable():
         return f"'{delimiter}'"
     return "'\\t'" if delimiter == "\t" else f"$'\\x{ord(delimiter):02x}'"

@@ -71,7 +71,6 @@ class JsonRowSplitter:
         self._rescan_at_bytes = 0  # buffered bytes at which to scan again
 
     def batches(self, read: Callable[[int], bytes]) -> Iterator[list[bytes]]:
-        """Yields the rows of a whole file."""
         while chunk := read(_READ_BYTES):
             yield self.feed(chunk)
         yield self.finish()

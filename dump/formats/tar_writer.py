@@ -63,7 +63,6 @@ class TarWriter:
         return self._compressed_length
 
     def add(self, name: str, data: bytes) -> None:
-        """Adds a member with known content."""
         self._put(self._header(name, len(data)) + data + _padding(len(data)))
 
     def begin(self, name: str) -> TarMemberWriter:

@@ -80,7 +80,6 @@ class CutoverContext:
     """What the steps need of a server.
 
     Attributes:
-        seconds: A monotonic clock.
         now_ms: The log's clock.
         address: Returns the HOST:PORT that the error of a write block names.
         system_tables: Returns the names of all system tables.
@@ -130,7 +129,6 @@ class Deadline:
             self._context.fibers.sleep(POLL_S)
 
     def result[T](self, request: Deferred[T], problem: str = "The source did not respond") -> T:
-        """Returns the result of a request, or raises its error."""
         outcomes: list[T | Failure] = []
         request.addBoth(outcomes.append)
         self.wait(lambda: bool(outcomes), problem)

@@ -87,7 +87,6 @@ def is_owner(catalog: Catalog) -> bool:
 
 
 def is_held(catalog: Catalog) -> bool:
-    """Whether clients must be held."""
     return is_in_state(catalog, HOLDING, ROLLING_BACK, UNBLOCKING)
 
 

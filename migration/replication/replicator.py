@@ -63,7 +63,6 @@ class Replicator:
     """Lives as long as one worker, which `supervisor` runs.
 
     Args:
-        seconds: A monotonic clock.
         now_ms: The log's clock.
         record_proofs: Called when the log should get the tables' proofs before the next tick.
 

@@ -54,7 +54,6 @@ class TableProofs:
         return bool(self._pending)
 
     def request(self, number: int, now_s: float) -> None:
-        """Records that the barrier with this number was requested."""
         self._pending[number] = self.requested_s = now_s
 
     def complete(self, number: int, now_s: float, now_ms: int, log_index: int) -> bool:

@@ -46,7 +46,6 @@ class UpstreamServers:
     Args:
         addresses: At least one.
         ca_file: The certificates to trust, or "" for a cluster without TLS.
-        seconds: A monotonic clock.
         setting: The name of the setting for `ca_file`, for error messages.
     """
 

@@ -192,7 +192,6 @@ def _alertmanager_alert(source: AlertSource, alert: Notification) -> Json:
 
 
 def build_email(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> EmailMessage:
-    """Builds one email about all the alerts."""
     message = EmailMessage()
     most_urgent = max(alerts, key=lambda alert: (alert.until_ms is None, alert.critical))
     others = f" (and {len(alerts) - 1} more)" if len(alerts) > 1 else ""

@@ -145,7 +145,6 @@ def undelivered(alerts: Mapping[str, Alert], target: str, critical_only: bool) -
 
 
 def with_delivery(alert: Alert, target: str, state: str) -> Alert:
-    """Returns the alert after a target has received that state."""
     return replace(alert, delivered={**alert.delivered, target: state})
 
 

@@ -27,8 +27,6 @@ class LeaderConfirmation:
 
 
 class _Request:
-    """One login's wait."""
-
     def __init__(self, node: Node, timers: Timers, done: OnConfirmed) -> None:
         self._node = node
         self._timers = timers

@@ -184,7 +184,6 @@ class Cluster:
 
     @property
     def name(self) -> str:
-        """This server's name in the cluster."""
         return self._documents[self.member_id].name if self.member_id in self._documents else self.me.name
 
     @property
@@ -198,7 +197,6 @@ class Cluster:
 
     @property
     def is_sole_voter(self) -> bool:
-        """Whether this server is the only voter."""
         conf = self.conf
         return conf.voters == (self.member_id,) and not conf.voters_outgoing
 
@@ -285,7 +283,6 @@ class Cluster:
         return member.is_removed and not role_of(member.member_id, self.conf)
 
     def status(self) -> MemberStatus:
-        """Returns this member's status."""
         core, is_nearly_full = self.node.core, self.disk.is_nearly_full
         return MemberStatus(
             self.node.applied_index,
@@ -368,7 +365,6 @@ class Cluster:
         self.me = replace(self.me, address=address)
 
     def start(self) -> None:
-        """Starts the periodic work."""
         self.connect()
         self.stalls.start()
         self.every_second.start(self.timers)
@@ -383,7 +379,6 @@ class Cluster:
         self.every_second.stop()
 
     def connect(self) -> None:
-        """Connects the links to all known members."""
         known = {**self.me.peers, **self._addresses}  # a member with damaged rows lacks some or all documents
         addresses = {member: address for member, address in known.items() if member not in self._documents}
         for member in self._documents.values():
@@ -394,7 +389,6 @@ class Cluster:
         self.links.set_members({member: address for member, address in split.items() if address is not None})
 
     def catalog_changed(self, effect: Effect) -> None:
-        """Called for each catalog change."""
         if (change := SystemEffect.of(effect)) and change.collection == MEMBERS:
             self.connect()
             self._check_own_removal()

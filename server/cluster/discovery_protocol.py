@@ -64,7 +64,6 @@ class AcceptorState(msgspec.Struct, array_like=True, frozen=True):
         return AcceptorState(ballot, self.accepted_in, self.accepted) if ballot > self.promised else self
 
     def accept(self, ballot: Ballot, cluster: ClusterProposal) -> AcceptorState:
-        """Returns the state after an accept request."""
         return AcceptorState(ballot, ballot, cluster) if ballot == self.promised else self
 
 
@@ -108,14 +107,10 @@ class StateRequest(msgspec.Struct, array_like=True, frozen=True, tag="look"):
 
 
 class PrepareRequest(msgspec.Struct, array_like=True, frozen=True, tag="promise"):
-    """Paxos prepare request."""
-
     ballot: Ballot
 
 
 class AcceptRequest(msgspec.Struct, array_like=True, frozen=True, tag="accept"):
-    """Paxos accept request."""
-
     ballot: Ballot
     cluster: ClusterProposal
 

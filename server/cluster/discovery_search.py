@@ -35,8 +35,6 @@ RestoreAttempt = Callable[[], Awaitable[bool | None]]
 
 
 class DiscoveryIO(Protocol):
-    """The I/O that a search needs."""
-
     def send(self, name: str, request: PeerRequest) -> Deferred[PeerResponse | None]:
         """Sends a request to the server at `name`. Gives None if it does not respond. Never fails."""
 
@@ -119,7 +117,6 @@ class PeerSearch:
             await self._io.pause()
 
     async def poll(self) -> PeerStates:
-        """Polls all peers."""
         return await self._broadcast(StateRequest())
 
     async def find_address(self, attempts: int) -> str:
@@ -143,7 +140,6 @@ class PeerSearch:
         return cluster is not None
 
     async def _request_admission(self, names: Iterable[str]) -> Admitted | None:
-        """Requests admission from each member in turn."""
         own = self.peer_state
         request = AdmissionRequest(
             own.server_id, default_name(own.name, self.address), self.address, self._program, self._features

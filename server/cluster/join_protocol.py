@@ -45,8 +45,6 @@ class Invitation(msgspec.Struct, array_like=True, frozen=True):
 
 
 class JoinPayload(msgspec.Struct, array_like=True):
-    """The payload of a join request."""
-
     version: Natural
     cluster_id: str
     invitation_id: str
@@ -91,7 +89,6 @@ _memberships: Final = msgspec.msgpack.Decoder(Membership)
 
 
 def encode_token(invitation: Invitation) -> str:
-    """Encodes an invitation as a token."""
     return TOKEN_PREFIX + base64.urlsafe_b64encode(_encoder.encode(invitation)).decode().rstrip("=")
 
 
@@ -110,7 +107,6 @@ def decode_token(token: str) -> Invitation:
 
 
 def invitation_key(secret: bytes) -> bytes:
-    """Derives the key that members store for an invitation."""
     return derive_key(secret, b"rewinddb invite")
 
 
@@ -191,7 +187,6 @@ class ReceivedJoinRequest:
 
 
 def encode_refusal(reason: str) -> bytes:
-    """Encodes a response that refuses the server."""
     return with_length(_encoder.encode(JoinDenied(reason)))
 
 

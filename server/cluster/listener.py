@@ -147,7 +147,6 @@ class ClusterPortConnection(TwistedProtocol):
         self._factory.answer(request).addCallback(self._respond)
 
     def _read_discovery_request(self, peers: DiscoveryEndpoint, peer: ExchangeServer, data: bytes) -> None:
-        """Handles data of a peer discovery exchange."""
         if self._is_request_pending:
             return
         try:
@@ -197,8 +196,6 @@ class JoinHandler:
         self._now_ms = now_ms
 
     def answer(self, request: ReceivedJoinRequest) -> Deferred[bytes]:
-        """Returns the encoded response."""
-
         def failed(failure: Failure) -> bytes:
             error = failure.value
             known = isinstance(error, ReqlError | RewindError)

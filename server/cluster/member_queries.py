@@ -17,7 +17,6 @@ def update_member(member_id: int, fields: Mapping[str, Any]) -> bytes:
 
 
 def insert_member(row: Mapping[str, Any]) -> bytes:
-    """Builds the query that adds a member and returns its row."""
     return _query([int(Term.INSERT), [_table(MEMBERS), _literal(row)], {"return_changes": True}])
 
 

@@ -74,8 +74,6 @@ def encode_status(status: MemberStatus) -> bytes:
 
 
 class MemberStatuses:
-    """The latest status of each other member."""
-
     def __init__(self, member_id: int, seconds: MonotonicClock, now_ms: Callable[[], int]) -> None:
         """`seconds` is a monotonic clock, `now_ms` the wall clock."""
         self.delays = LinkDelays(member_id, seconds)

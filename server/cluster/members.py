@@ -55,7 +55,6 @@ class Member:
         return self.wanted == REMOVED
 
     def effect(self) -> Effect:
-        """Returns the effect that writes this document."""
         document = {**asdict(self), "features": list(self.features), "about": dict(self.about)}
         del document["first_name"]
         return PutSystem(MEMBERS, str(self.member_id), document)

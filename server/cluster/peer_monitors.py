@@ -62,7 +62,6 @@ class ScaleDownMonitor:
             self._removing.start(lambda: Deferred.fromFuture(asyncio.create_task(self._remove(stopped[0]))))
 
     def stop(self) -> None:
-        """Cancels a removal in progress."""
         self._removing.cancel()
 
     def issues(self) -> Iterator[Issue]:
@@ -128,11 +127,9 @@ class ForeignPeerMonitor:
             self._polling.start(lambda: Deferred.fromFuture(asyncio.create_task(self.poll())))
 
     def stop(self) -> None:
-        """Cancels a poll in progress."""
         self._polling.cancel()
 
     async def poll(self) -> None:
-        """Polls all peers once."""
         for name in self._names:
             try:
                 answer = await self._client.send(name, StateRequest())
@@ -142,7 +139,6 @@ class ForeignPeerMonitor:
                 self._found[name] = answer.cluster_id
 
     def issues(self) -> Iterator[Issue]:
-        """Yields an issue for each peer in another cluster."""
         for name, cluster_id in self._found.items():
             if cluster_id not in ("", self._cluster_id):
                 text = (

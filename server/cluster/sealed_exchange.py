@@ -19,7 +19,6 @@ _SESSION_LABEL: Final = b"seal"
 
 
 def peer_key(secret: str) -> bytes:
-    """Derives the shared key from the secret."""
     return derive_key(secret.encode(), b"rewinddb peers")
 
 
@@ -79,6 +78,5 @@ class ExchangeServer:
         return keys.public_key + keys.mac(transcript)
 
     def encrypt_response(self, response: bytes) -> bytes:
-        """Returns the framed response to `request`."""
         assert self._session is not None
         return with_length(self._session.encrypt(response))

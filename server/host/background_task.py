@@ -68,7 +68,6 @@ class BackgroundTask:
         self._due_s = self.seconds() + delay_s
 
     def make_due(self) -> None:
-        """Ends a postponement."""
         self._due_s = None
 
     def start[**P](self, work: Callable[P, Awaitable[object]], *args: P.args, **kwargs: P.kwargs) -> None:

@@ -61,7 +61,6 @@ def start_cpu_timer(interval_s: float, handler: Callable[[int, FrameType | None]
 
 
 def stop_cpu_timer() -> None:
-    """Stops the timer."""
     signal.setitimer(signal.ITIMER_PROF, 0)
 
 

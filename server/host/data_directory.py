@@ -426,7 +426,6 @@ def _lock_file(fd: int) -> bool:
 
 
 def _has_exited(process: str) -> bool:
-    """Whether no process has this id."""
     try:
         os.kill(int(process), 0)
     except ProcessLookupError:

@@ -238,7 +238,6 @@ class LogTime:
         return max((index for index in recorded if index <= setting.first_index), default=setting.first_index)
 
     def _record_next_step(self) -> None:
-        """Proposes the oldest unrecorded step to the log."""
         if not self._unrecorded_steps or not self._node.can_serve:
             return
         step = self._unrecorded_steps[0]

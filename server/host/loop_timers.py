@@ -8,8 +8,6 @@ from rewinddb.operating_system.os_calls import monotonic_seconds
 
 
 class LoopCall:
-    """A scheduled call."""
-
     __slots__ = ("_args", "_call", "_handle")
 
     def __init__(self, call: Callable[..., Any], args: tuple[Any, ...]) -> None:
@@ -18,7 +16,6 @@ class LoopCall:
         self._handle: asyncio.Handle | None = None
 
     def active(self) -> bool:
-        """Whether the call is still pending."""
         return self._handle is not None
 
     def cancel(self) -> None:
@@ -28,11 +25,9 @@ class LoopCall:
             self._handle = None
 
     def begin(self, handle: asyncio.Handle) -> None:
-        """Stores the loop's handle for the call."""
         self._handle = handle
 
     def run(self) -> None:
-        """Runs the call. Invoked by the loop."""
         self._handle = None
         self._call(*self._args)
 
@@ -93,5 +88,4 @@ class LoopTimers:
             self._soon(repeated.run)  # separately, so that one's exception does not skip the others
 
     def callFromThread(self, call: Callable[..., Any], /, *args: Any) -> None:
-        """Schedules `call` on the loop's thread, from any thread."""
         self.loop.call_soon_threadsafe(call, *args)

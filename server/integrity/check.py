@@ -269,7 +269,6 @@ def describe_damage(error: StorageDamaged, rows: Path, scratch: Path) -> Damage:
 
 
 def check_storage(request: CheckStorage, pipe: WorkerPipe[Position, Never]) -> CheckResult:
-    """Runs a check in a worker process."""
     try:
         return Check(request).finish(pipe.send)
     except OSError as error:

@@ -27,8 +27,6 @@ MAX_LOG_ROWS: Final = 2000
 
 
 class Timestamp(Document, tag_field="$reql_type$", tag="TIME", frozen=True, kw_only=True):
-    """A ReQL time."""
-
     epoch_time: Number
     timezone: str = "+00:00"
 
@@ -38,7 +36,6 @@ class Timestamp(Document, tag_field="$reql_type$", tag="TIME", frozen=True, kw_o
 
 
 def time_at(time_ms: float) -> Row:
-    """Returns a ReQL time in UTC as a datum."""
     return make_time(time_ms / 1000)
 
 

@@ -190,7 +190,6 @@ class WorkerLauncher:
     """Starts the workers of one server.
 
     Args:
-        seconds: a monotonic clock.
         command: starts a worker, or the fork server if a file descriptor is appended.
     """
 
@@ -212,7 +211,6 @@ class WorkerLauncher:
         *,
         on_progress: Callable[[Progress], object] = _ignore,
     ) -> Worker[ResultT, CommandT]:
-        """Starts a worker for a request."""
         worker = Worker(self, request, on_event, on_progress)
         if self._is_stopped:
             worker.fail_to_start(RewindError("the server is shutting down"))
@@ -267,8 +265,6 @@ def _describe_exit(code: int | None) -> str:
 async def wait_unless_stalled[ResultT](
     launcher: WorkerLauncher, worker: Worker[ResultT, Never], stall_s: float
 ) -> ResultT:
-    """Waits for a worker's result, killing the worker if it stalls."""
-
     def watch() -> None:
         if not worker.done.called:
             kill_stalled([worker], launcher.seconds(), stall_s)

@@ -93,7 +93,6 @@ def message_types(request_type: type) -> MessageTypes:
 
 
 def to_wire(message: object) -> Any:
-    """Converts a message to JSON values."""
     return msgspec.to_builtins(message, str_keys=True, enc_hook=_encode_path)
 
 

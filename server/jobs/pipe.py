@@ -20,7 +20,6 @@ class WorkerPipe[EventT, CommandT]:
         send: delivers a message to the server immediately. Must be thread-safe.
         commands: receives the server's commands as JSON values.
         command_type: the type to which they are converted.
-        seconds: a monotonic clock.
         check: is called with each `step`, at most once per CHECK_INTERVAL_S, and may raise to stop the job.
     """
 

@@ -255,7 +255,6 @@ class JobQueue[JobT: JobDocument]:
     """The queue of one job table. It registers itself in `documents.queues`, which drives it.
 
     Args:
-        seconds: a monotonic clock.
         work: runs a job and returns its final document. Raises RewindError on failure.
         describe: returns the event log's row for a finished job.
         recover: like `work`, for an interrupted job: finds out whether it had succeeded. If not, it raises

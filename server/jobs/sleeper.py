@@ -6,13 +6,10 @@ from rewinddb.server.host.loop_timers import LoopTimers
 
 
 class Sleeper:
-    """Sleeps on the event loop's timers."""
-
     def __init__(self, timers: LoopTimers) -> None:
         self._timers = timers
 
     def sleep(self, seconds: float) -> Deferred[None]:
-        """Fires after `seconds`."""
         done: Deferred[None] = Deferred()
         self._timers.callLater(seconds, done.callback, None)
         return done

@@ -19,8 +19,6 @@ REQUESTS_FOR_ADMIN: Final = 100
 
 
 class WorkerQueue:
-    """The queue of one server."""
-
     def __init__(self) -> None:
         self._workers = SlotQueue(UserSlots(MAX_WORKERS, WORKERS_FOR_ADMIN))
         self._requests = UserSlots(MAX_REQUESTS, REQUESTS_FOR_ADMIN)

@@ -39,7 +39,6 @@ class IssueRegistry:
         self._finders.append(find)
 
     def current(self, catalog: Catalog, identifier_format: str = "name") -> Iterator[Issue]:
-        """All current issues."""
         for find in self._finders:
             yield from find(catalog, identifier_format)
 

@@ -44,8 +44,6 @@ class QueryJobInfo(TypedDict):
 
 
 class QueryJobRow(TypedDict):
-    """A row of the type "query"."""
-
     duration_sec: float
     id: list[str]
     info: QueryJobInfo
@@ -67,7 +65,6 @@ class JobsTable:
     Args:
         queries: The queries of its own clients, and those that it runs for other servers' clients.
         sizes: Returns the storage engine's statistics.
-        seconds: A monotonic clock.
     """
 
     system: SystemTables
@@ -90,7 +87,6 @@ class JobsTable:
         return SystemTable("jobs", self._rows, self._row, self._write, is_listed=True, per_member=per_member)
 
     def index_build_started(self, index_id: int) -> None:
-        """Records the start time of a secondary index build."""
         self._building_since[index_id] = self.seconds()
 
     def _row(self, env: Env, key: object, identifier_format: str) -> Row | None:

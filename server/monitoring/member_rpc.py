@@ -44,8 +44,6 @@ class MemberRequest(msgspec.Struct, array_like=True, frozen=True):
 
 
 class MemberResponse(msgspec.Struct, array_like=True, frozen=True):
-    """The reply to request `request_id`."""
-
     request_id: int
     metrics: Any
 
@@ -132,7 +130,6 @@ class _PendingCall:
             self.skip(member)
 
     def skip(self, member: int) -> None:
-        """Stops waiting for a member."""
         del self._awaited[member]
         done = self.done
         if not self._awaited and done is not None:

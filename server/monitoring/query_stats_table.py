@@ -44,8 +44,6 @@ class IndexAdvice(msgspec.Struct, frozen=True):
 
 
 class QueryStatsRow(msgspec.Struct, frozen=True):
-    """A row of `query_stats`."""
-
     id: str
     user: str
     db: str

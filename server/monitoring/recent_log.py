@@ -47,8 +47,6 @@ class LogRow(TypedDict):
 
 
 class RecentLog(logging.Handler):
-    """A handler that keeps the server's most recent log lines."""
-
     def __init__(
         self,
         now_ns: Callable[[], int] = time.time_ns,
@@ -70,7 +68,6 @@ class RecentLog(logging.Handler):
         return next((one.problem for one in handlers if isinstance(one, BackgroundHandler) and one.problem), None)
 
     def attach(self) -> None:
-        """Starts capturing log records."""
         for name in LOGGERS:
             logging.getLogger(name).addHandler(self)
 

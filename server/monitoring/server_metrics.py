@@ -102,8 +102,6 @@ class ServerCollector(Collector):
 
 
 class LiveCollector(Collector):
-    """Collects the metrics of live queries."""
-
     def __init__(self, live: LiveQueries) -> None:
         self._live = live
 

@@ -124,7 +124,6 @@ class StatsTable:
         }
 
     def _reactor(self) -> Row:
-        """The event loop stall statistics."""
         stalls = self.stalls
         return {
             "longest_stall_ms": d.number(round(stalls.longest_ms(), 1)),

@@ -82,7 +82,6 @@ class SystemTables:
         self._registry.server_info = server_info
 
     def add(self, *tables: SystemTable) -> None:
-        """Registers tables."""
         for table in tables:
             assert table.name not in self._tables, f"the system table {table.name} is there twice"
             self._tables[table.name] = table

@@ -59,7 +59,6 @@ def _write(change: RowChange) -> Row | None:
 
 
 def drop_effects(database: Database) -> list[Effect]:
-    """The effects that drop a database and its tables."""
     effects: list[Effect] = [DropTable(table.table_id) for table in database.tables.values()]
     return [*effects, DropDatabase(database.uuid)]
 

@@ -92,7 +92,6 @@ ListServers = Callable[[ServerInfo, Catalog], list[ClusterServer]]
 
 
 def single_server(server_info: ServerInfo, catalog: Catalog) -> list[ClusterServer]:
-    """The servers of a cluster of one."""
     return [configured_server(server_info, catalog)]
 
 
@@ -116,9 +115,7 @@ class ServerRegistry:
         return self.list_servers(self.server_info, catalog)
 
     def reachable(self, catalog: Catalog) -> list[ClusterServer]:
-        """The reachable servers."""
         return [server for server in self.servers(catalog) if server.is_reachable]
 
     def own(self, catalog: Catalog) -> ClusterServer:
-        """This server."""
         return configured_server(self.server_info, catalog)

@@ -152,8 +152,6 @@ def system_table_uuid(name: str) -> str:
 
 
 def refuse_writes(name: str, what: str = "table") -> WriteRow:
-    """The `write` function of a read-only table."""
-
     def refuse(change: RowChange) -> Row | None:
         raise ReqlOpFailedError(f"It's illegal to write to the `{SYSTEM_DB}.{name}` {what}.")
 

@@ -93,8 +93,6 @@ class RequestedConfig:
 
 
 class TableConfigTable:
-    """The table `table_config` of one server."""
-
     def __init__(self, registry: ServerRegistry) -> None:
         self._registry = registry
 

@@ -39,7 +39,6 @@ def _status_row(env: Env, servers: list[ClusterServer], catalog: Catalog, table:
 
 
 def table_availability(servers: list[ClusterServer], table: Table, identifier_format: str) -> Row:
-    """A table's replica states and availability."""
     leaders = [server.identifier(identifier_format) for server in servers if server.is_leader]
     reached = "ready" if leaders else "waiting_for_primary"
     replicas = [

@@ -38,7 +38,6 @@ class UserRow(TypedDict):
 
 
 def derive_inline(env: Env, password: str, iterations: int | None) -> Credential:
-    """A MakeCredential that computes inline."""
     return make_credential(password) if iterations is None else make_credential(password, iterations)
 
 
@@ -96,7 +95,6 @@ def _write_user(change: RowChange, make: MakeCredential) -> Row | None:
 
 
 def _updated_document(change: RowChange, document: User | None, make: MakeCredential) -> User:
-    """The user's document, updated from the new row."""
     new = change.new
     assert new is not None
     if not change.key:

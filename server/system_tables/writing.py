@@ -147,14 +147,11 @@ class _RowWrite:
 
 
 class WritableSystemTableSource(SystemTableSource):
-    """A system table source that also supports writes."""
-
     def __init__(self, definition: SystemTable, identifier_format: str, audit: Audit) -> None:
         super().__init__(definition, identifier_format)
         self.audit = audit
 
     def conflicting_row(self, env: Env, key: Any) -> Row | None:
-        """The row with which a new row of this key conflicts."""
         return self.row(env, key)
 
     def write(self, change: RowChange) -> Row | None:

@@ -34,7 +34,6 @@ class SourceRequestHandler:
         self._has_thread = False
 
     def submit(self, command: RunRequest) -> None:
-        """Queues a request for a background thread."""
         self._queue.put(command)
         if not self._has_thread:
             self._has_thread = True

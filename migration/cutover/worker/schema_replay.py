@@ -76,7 +76,6 @@ class SchemaReplay:
         self.refresh()
 
     def refresh(self) -> None:
-        """Reads the source's tables again."""
         rows = self._session.run("list tables", _system("table_config"))
         self._tables = {row["id"]: SourceTable(row["db"], row["name"], row) for row in rows}
 
@@ -145,11 +144,9 @@ class SchemaReplay:
 
     @property
     def user(self) -> str:
-        """The user that this process is logged in as."""
         return self._session.target.user
 
     def may_write(self, *system_tables: str) -> bool:
-        """Whether that user may write to these system tables."""
         if self.user == "admin":
             return True
         rows = self.run("read permissions", _system("permissions").filter({"user": self.user}))

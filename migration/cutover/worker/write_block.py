@@ -36,7 +36,6 @@ def flush(connections: SourcePool, tables: Iterable[str]) -> None:
 
 
 def blocking_hook(address: str) -> Any:
-    """The write hook that refuses all writes."""
     refusal = f"{BLOCK_MARKER} at {address}: write there."
     return lambda context, old, new: r.error(refusal)
 

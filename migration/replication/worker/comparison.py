@@ -61,7 +61,6 @@ class TableComparison:
     Args:
         copy: The local rows.
         digest: Computes a row's digest as the source does.
-        now_s: A monotonic clock.
         range_rows: The number of rows per range.
     """
 

@@ -55,7 +55,6 @@ class ForeignLoad:
     Args:
         answered: Returns the source's total query count, or None if it is unknown.
         sent: Returns the number of queries that this process has sent.
-        seconds: A monotonic clock.
     """
 
     def __init__(self, answered: Callable[[], int | None], sent: Callable[[], int], seconds: MonotonicClock) -> None:

@@ -115,7 +115,6 @@ class TableMerge:
         return self._is_scanned
 
     def recheck(self, keys: Iterable[bytes]) -> None:
-        """Schedules rows to be read again."""
         self._uncertain.update(keys)
 
     def expire_missing(self) -> None:

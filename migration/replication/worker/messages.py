@@ -128,8 +128,6 @@ class ReadFailed(FeedEvent, tag="read_failed", frozen=True):
 
 
 class ReadEvent(FeedEvent, frozen=True):
-    """Base class of the responses to a `Read`."""
-
     is_comparison: bool
 
 

@@ -34,7 +34,6 @@ class ReadPacer:
         has_foreign_load: Whether other clients have used the source since its previous call, which must have been just
             before. None disables throttling.
         max_bytes_per_s: The rate limit, or 0 for none.
-        seconds: A monotonic clock.
         sleep: Blocks for a number of seconds.
     """
 

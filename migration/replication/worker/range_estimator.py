@@ -54,7 +54,6 @@ class RangeEstimator:
             self._is_steady = False
 
     def fail(self) -> None:
-        """Disables estimation after a failed read."""
         self._is_disabled = True
 
 
