@@ -7,28 +7,13 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final
 
+from rewinddb.migration.cutover import steps
 from rewinddb.migration.cutover.accounts import Accounts, accounts_after_cutover
 from rewinddb.migration.cutover.checks import Problem, permission_problems
 from rewinddb.migration.cutover.differences import CUTOVER, ROW_COUNT, compare
 from rewinddb.migration.cutover.inventory import local_inventory
 from rewinddb.migration.cutover.reverse_replication import begin_reverse_replication
-from rewinddb.migration.cutover.steps import (
-    RECHECK_S,
-    CutoverContext,
-    CutoverJob,
-    Deadline,
-    OwnerChange,
-    release_to_source,
-)
-from rewinddb.migration.cutover.worker.messages import (
-    BlockWrites,
-    Connect,
-    Flush,
-    Hooks,
-    ReadAdmin,
-    ReadInventory,
-    SourceAdmin,
-)
+from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.replication.documents import (
     REPLICATED_TABLES,
     replicas,
@@ -46,7 +31,7 @@ from rewinddb.server.jobs.queue import Job
 CATCH_UP_TIMEOUT_S: Final = 10.0  # a table whose changes take longer is not in sync
 
 
-class Cutover(OwnerChange):
+class Cutover(steps.OwnerChange):
     """One attempt.
 
     Args:
@@ -58,8 +43,8 @@ class Cutover(OwnerChange):
 
     def __init__(
         self,
-        context: CutoverContext,
-        job: Job[CutoverJob],
+        context: steps.CutoverContext,
+        job: Job[steps.CutoverJob],
         replicator: Replicator,
         *,
         can_block_writes: bool,
@@ -70,7 +55,7 @@ class Cutover(OwnerChange):
         self._run = replicator.requests.run
         self._can_block_writes = can_block_writes
         self._replication_problems = replication_problems
-        self._admin: SourceAdmin
+        self._admin: messages.SourceAdmin
         self._may_be_blocked = False
 
     def check(self) -> list[Problem]:
@@ -80,8 +65,8 @@ class Cutover(OwnerChange):
         passed by the end of the check.
         """
         deadline = self._deadline()
-        deadline.result(self._run(Connect()))
-        self._admin = deadline.result(self._run(ReadAdmin()))
+        deadline.result(self._run(messages.Connect()))
+        self._admin = deadline.result(self._run(messages.ReadAdmin()))
         if problems := self._replication_problems():
             return problems + self._compare_now(counts_rows=False)
         differences = self._settled_differences()
@@ -91,7 +76,7 @@ class Cutover(OwnerChange):
         context, replicator = self._context, self._replicator
         self._deadline().wait(replicator.refresh(), "The source's catalog was not read")
         before = {key: table.inserts_and_deletes for key, table in replicator.tables.items()}
-        self._source = self._deadline(counts_rows).result(self._run(ReadInventory(counts_rows)))
+        self._source = self._deadline(counts_rows).result(self._run(messages.ReadInventory(counts_rows)))
         until_s = context.seconds() + CATCH_UP_TIMEOUT_S
         while True:
             tables = replicator.tables.items()
@@ -99,7 +84,7 @@ class Cutover(OwnerChange):
             found = self._differences(self._accounts(), slack)
             if not any(problem.key == ROW_COUNT for problem in found) or context.seconds() > until_s:
                 break
-            context.fibers.sleep(RECHECK_S)  # the source may have counted rows that are still in flight
+            context.fibers.sleep(steps.RECHECK_S)  # the source may have counted rows that are still in flight
         if counts_rows:
             self._plan_recount(slack)
         return found
@@ -119,13 +104,13 @@ class Cutover(OwnerChange):
             *compare(self._source, local, CUTOVER, row_slack),
         ]
 
-    def _transfer(self, pause: Deadline) -> None:
+    def _transfer(self, pause: steps.Deadline) -> None:
         context = self._context
         hooks = {table.id: table.write_hook for table in self._source.tables.values()}
         holding = Ownership(state=HOLDING, attempt=self._job.id, hooks=hooks)
         self._hold_clients(pause, None, holding)
-        self._admin = pause.result(self._run(ReadAdmin()))
-        self._source = pause.result(self._run(ReadInventory(counts_rows=False)))
+        self._admin = pause.result(self._run(messages.ReadAdmin()))
+        self._source = pause.result(self._run(messages.ReadInventory(counts_rows=False)))
         self._require_accepted(self._differences(self._accounts()))  # a renamed table could not pass the barrier
         self.set_phase("the source refuses writes")
         if self._can_block_writes:
@@ -134,17 +119,17 @@ class Cutover(OwnerChange):
             if ownership(context.data.catalog) != holding:
                 raise RewindError("Another server has aborted the cutover.")
             self._may_be_blocked = True
-            pause.result(self._run(BlockWrites(hooks, context.address())))
+            pause.result(self._run(messages.BlockWrites(hooks, context.address())))
         self.set_phase("the last changes arrive")
         pause.wait(self._replicator.request_barrier(), "The source's last changes did not arrive")
         self.set_phase("comparing both sides")
-        pause.result(self._run(Flush(list(hooks))))
+        pause.result(self._run(messages.Flush(list(hooks))))
         self._source = pause.result(self._run(self._recount))
         if self._can_block_writes:
             self._unmask_hooks(hooks)
         self._commit(pause, holding, partial(self._decide, hooks))
 
-    def _unmask_hooks(self, hooks: Hooks) -> None:
+    def _unmask_hooks(self, hooks: messages.Hooks) -> None:
         """Puts the tables' own hooks into the inventory. Raises RewindError if a table has lost its write block."""
         for name, table in self._source.tables.items():
             if table.id in hooks and not table.error:
@@ -152,7 +137,7 @@ class Cutover(OwnerChange):
                     raise RewindError(f"The write hook of {name} was changed during the cutover.")
                 table.write_hook = hooks[table.id]
 
-    def _decide(self, hooks: Hooks, catalog: Catalog) -> tuple[Ownership, list[Effect]]:
+    def _decide(self, hooks: messages.Hooks, catalog: Catalog) -> tuple[Ownership, list[Effect]]:
         accounts, tables = self._accounts(), replicas(catalog)
         self._require_accepted(self._differences(accounts))
         if tables.keys() != hooks.keys():
@@ -173,4 +158,4 @@ class Cutover(OwnerChange):
         return owned, [*accounts.effects(catalog), *stop_replication_effects(catalog), reverse]
 
     def _abort(self) -> None:
-        release_to_source(self._context, self._job.id, self._run if self._may_be_blocked else None)
+        steps.release_to_source(self._context, self._job.id, self._run if self._may_be_blocked else None)

@@ -17,16 +17,9 @@ from rewinddb.migration.cutover.steps import Deadline
 from rewinddb.migration.cutover.worker import messages
 from rewinddb.migration.cutover.worker.inventory import Inventory
 from rewinddb.migration.cutover.worker.messages import LocalCatalog, ReverseState, SourceRequest
+from rewinddb.migration.replication import ownership
 from rewinddb.migration.replication.documents import replicas
 from rewinddb.migration.replication.logins import delegated_users
-from rewinddb.migration.replication.ownership import (
-    OWNED,
-    REVERSE_STATE_KEY,
-    REVERSE_STATES,
-    is_in_state,
-    replaced_source,
-    reverse_state,
-)
 from rewinddb.migration.replication.source_requests import SourceRequests
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.catalog import Catalog
@@ -85,10 +78,10 @@ class ReverseReplicationService:
 
     def tick(self) -> None:
         catalog = self._documents.catalog()
-        if not self._documents.is_leader() or reverse_state(catalog) is None:
+        if not self._documents.is_leader() or ownership.reverse_state(catalog) is None:
             self.stop("Reverse replication has ended on this server.")
             self._passwords.clear()
-        elif replaced_source(catalog) is None:
+        elif ownership.replaced_source(catalog) is None:
             pass  # the worker only removes the write block; later entries are the source's own changes
         elif self._supervisor.is_due:
             self._start()
@@ -98,7 +91,7 @@ class ReverseReplicationService:
                 self._save()
             # Only the server starts an audit, so that a stuck server's worker cannot block writes after a rollback.
             is_audit_due = not self._is_auditing and self._seconds() - self._audited_s >= AUDIT_INTERVAL_S
-            if is_audit_due and is_in_state(catalog, OWNED):
+            if is_audit_due and ownership.is_in_state(catalog, ownership.OWNED):
                 self._is_auditing, self._audited_s = True, self._seconds()
                 self._supervisor.send(messages.Audit())
 
@@ -108,7 +101,7 @@ class ReverseReplicationService:
             self._start()
         if not self._supervisor.is_running:
             return fail(RewindError(self._supervisor.failure or "Reverse replication is not running."))
-        if replaced_source(self._documents.catalog()) is not None:
+        if ownership.replaced_source(self._documents.catalog()) is not None:
             self._announce()
         return self._requests.run(request)
 
@@ -123,7 +116,7 @@ class ReverseReplicationService:
 
     def note_password(self, credential: Credential, password: str) -> None:
         """Keeps a new password in memory until the source has it."""
-        if replaced_source(self._documents.catalog()) is not None:
+        if ownership.replaced_source(self._documents.catalog()) is not None:
             salt = b64encode(credential.salt).decode()
             self._passwords[salt] = password
             if len(self._passwords) > MAX_PASSWORDS:
@@ -136,7 +129,7 @@ class ReverseReplicationService:
 
     def _start(self) -> None:
         catalog = self._documents.catalog()
-        source, state = replaced_source(catalog), reverse_state(catalog)
+        source, state = ownership.replaced_source(catalog), ownership.reverse_state(catalog)
         if source is None or state is None:
             return
         if not state.passwords:  # stored by a version that did not replicate users
@@ -205,13 +198,15 @@ class ReverseReplicationService:
                 self._passwords.pop(salt, None)
             self._supervisor.send(messages.StateSaved())
 
-        self._documents.update(REVERSE_STATES, REVERSE_STATE_KEY, lambda stored: state).addBoth(on_done)
+        self._documents.update(ownership.REVERSE_STATES, ownership.REVERSE_STATE_KEY, lambda stored: state).addBoth(
+            on_done
+        )
 
     # -- status
 
     def keep_from(self) -> int | None:
         """Returns the first log entry that the source may lack."""
-        state = reverse_state(self._documents.catalog())
+        state = ownership.reverse_state(self._documents.catalog())
         return None if state is None else state.index + 1
 
     @property
@@ -239,7 +234,7 @@ class ReverseReplicationService:
 
     @property
     def _stored(self) -> ReverseState:
-        return reverse_state(self._documents.catalog()) or ReverseState(index=0)
+        return ownership.reverse_state(self._documents.catalog()) or ReverseState(index=0)
 
 
 def begin_reverse_replication(catalog: Catalog, source: Inventory, salts: Mapping[str, str], index: int) -> Effect:
@@ -255,7 +250,7 @@ def begin_reverse_replication(catalog: Catalog, source: Inventory, salts: Mappin
         passwords=dict(salts),
         servers=dict.fromkeys(source.servers, True),
     )
-    return REVERSE_STATES.put(catalog, REVERSE_STATE_KEY, state)
+    return ownership.REVERSE_STATES.put(catalog, ownership.REVERSE_STATE_KEY, state)
 
 
 def local_catalog(catalog: Catalog) -> LocalCatalog:

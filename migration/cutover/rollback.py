@@ -13,20 +13,11 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final
 
+from rewinddb.migration.cutover import steps
 from rewinddb.migration.cutover.checks import SET_PASSWORD, Problem, format_names
 from rewinddb.migration.cutover.differences import ROLLBACK, compare
 from rewinddb.migration.cutover.inventory import local_inventory
 from rewinddb.migration.cutover.reverse_replication import ReverseReplicationService
-from rewinddb.migration.cutover.steps import (
-    RECHECK_S,
-    RELEASE_TIMEOUT_S,
-    REQUEST_TIMEOUT_S,
-    CutoverContext,
-    CutoverJob,
-    Deadline,
-    OwnerChange,
-    release_to_source,
-)
 from rewinddb.migration.cutover.worker.messages import Connect, Flush, ReadInventory, SourceRequest
 from rewinddb.migration.replication.documents import (
     NEVER_IN_SYNC,
@@ -64,10 +55,12 @@ MAX_LAG_ENTRIES: Final = 20_000  # a few seconds of work
 MAX_CATCH_UP_ROUNDS: Final = 5
 
 
-class Rollback(OwnerChange):
+class Rollback(steps.OwnerChange):
     owner, successor, committed_state = "This cluster", "The source", UNBLOCKING
 
-    def __init__(self, context: CutoverContext, job: Job[CutoverJob], reverse: ReverseReplicationService) -> None:
+    def __init__(
+        self, context: steps.CutoverContext, job: Job[steps.CutoverJob], reverse: ReverseReplicationService
+    ) -> None:
         super().__init__(context, job)
         self._reverse = reverse
         self._blocked_at_count: set[str] = set()  # IDs of the tables that had always been blocked at the full count
@@ -96,10 +89,10 @@ class Rollback(OwnerChange):
         for _ in range(MAX_CATCH_UP_ROUNDS):
             deadline = self._deadline(counts_rows=True)
             self._run_in_sync(deadline, Flush([]))
-            if deadline.elapsed_s < RECHECK_S:
+            if deadline.elapsed_s < steps.RECHECK_S:
                 return
 
-    def _run_in_sync[ResultT](self, deadline: Deadline, request: SourceRequest[ResultT]) -> ResultT:
+    def _run_in_sync[ResultT](self, deadline: steps.Deadline, request: SourceRequest[ResultT]) -> ResultT:
         """Runs a request when the source has exactly the log entries that are applied here now."""
         result = self._reverse.run_at(self._context.applied_index(), deadline, request)
         return deadline.result(result, "The last changes did not reach the source")
@@ -139,7 +132,7 @@ class Rollback(OwnerChange):
                 found.append(Problem.fatal(message, "Run the rollback again, which counts them again."))
         return found
 
-    def _transfer(self, pause: Deadline) -> None:
+    def _transfer(self, pause: steps.Deadline) -> None:
         context = self._context
         before = require_owned(context.data.catalog)
         holding = replace(before, state=ROLLING_BACK, attempt=self._job.id)
@@ -201,11 +194,11 @@ class Rollback(OwnerChange):
     def _abort(self) -> None:
         self._context.change(abort_rollback)
 
-    def _after_commit(self, pause: Deadline) -> None:
+    def _after_commit(self, pause: steps.Deadline) -> None:
         self.set_phase("the source takes writes again")
-        timeout_s = max(RELEASE_TIMEOUT_S, REQUEST_TIMEOUT_S - pause.elapsed_s)
+        timeout_s = max(steps.RELEASE_TIMEOUT_S, steps.REQUEST_TIMEOUT_S - pause.elapsed_s)
         try:
-            release_to_source(self._context, self._job.id, self._reverse.run, timeout_s, is_decided=True)
+            steps.release_to_source(self._context, self._job.id, self._reverse.run, timeout_s, is_decided=True)
         except (ReqlError, RewindError) as error:
             raise RewindError(
                 f"The source owns the data now, but may still refuse writes: {error}",
@@ -216,7 +209,7 @@ class Rollback(OwnerChange):
 class _LocalState:
     """This cluster at one log index. In `inventory`, a table's `id` is its local ID."""
 
-    def __init__(self, context: CutoverContext) -> None:
+    def __init__(self, context: steps.CutoverContext) -> None:
         catalog = context.data.catalog
         self.users = USERS.all(catalog)
         self.is_restoring = bool(scratch_databases(catalog))
@@ -255,7 +248,7 @@ def finish_problems(catalog: Catalog, reverse: ReverseReplicationService) -> Ite
         )
 
 
-def finish(context: CutoverContext, job: Job[CutoverJob]) -> None:
+def finish(context: steps.CutoverContext, job: Job[steps.CutoverJob]) -> None:
     """Ends reverse replication, and with it the possibility of a rollback."""
     before = require_owned(context.data.catalog)
     assert before.source is not None

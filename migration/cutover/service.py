@@ -9,21 +9,12 @@ from functools import partial
 from typing import Final
 
 from rewinddb.backup.service.service import BackupService
-from rewinddb.migration.cutover import checks
+from rewinddb.migration.cutover import checks, steps
 from rewinddb.migration.cutover.checks import Problem
 from rewinddb.migration.cutover.client_hold import ClientHold
 from rewinddb.migration.cutover.cutover import Cutover
 from rewinddb.migration.cutover.reverse_replication import ReverseReplicationService
 from rewinddb.migration.cutover.rollback import Rollback, abort_rollback, finish, finish_problems
-from rewinddb.migration.cutover.steps import (
-    CUTOVERS,
-    MAX_PAUSE_MS,
-    REQUEST_TIMEOUT_S,
-    CutoverContext,
-    CutoverJob,
-    Deadline,
-    release_to_source,
-)
 from rewinddb.migration.cutover.worker.messages import Survey
 from rewinddb.migration.replication.ownership import (
     HOLDING,
@@ -77,7 +68,7 @@ class CutoverService:
         self.client_hold = ClientHold(
             lambda: server.replica.catalog, self._switch, server.cluster, server.timers.callLater, monotonic_seconds
         )
-        self._context = CutoverContext(
+        self._context = steps.CutoverContext(
             data=server.replica,
             fibers=server.fibers,
             clients=self.client_hold,
@@ -91,7 +82,9 @@ class CutoverService:
         self.reverse_replication = ReverseReplicationService(
             documents=self._documents, launcher=server.launcher, log_state=backups.state, address=self._context.address
         )
-        self._queue = JobQueue(CUTOVERS, self._documents, seconds=monotonic_seconds, work=self._run, describe=_describe)
+        self._queue = JobQueue(
+            steps.CUTOVERS, self._documents, seconds=monotonic_seconds, work=self._run, describe=_describe
+        )
         system.add(job_table(self._queue, self._parse_job, failed="cut-over failed"))
         system.on_password = self.reverse_replication.note_password
         replication.replaced_status = self._replaced_status
@@ -111,16 +104,16 @@ class CutoverService:
 
     # -- jobs
 
-    def _parse_job(self, change: RowChange) -> tuple[CutoverJob, bool]:
+    def _parse_job(self, change: RowChange) -> tuple[steps.CutoverJob, bool]:
         """Only `admin` may insert, because a job changes which cluster serves all other users."""
         if change.env.permissions is not None:
             raise change.env.permissions.refusal(ADMIN)
-        fields = RowParser(CUTOVERS.name, change.new or {})
+        fields = RowParser(steps.CUTOVERS.name, change.new or {})
         fields.any("id")
         if not isinstance(change.key, str):
-            raise refuse(f"The `id` of a row of `{CUTOVERS.name}` must be a string.")
+            raise refuse(f"The `id` of a row of `{steps.CUTOVERS.name}` must be a string.")
         action = fields.text("action", CUTOVER_ACTION, (CUTOVER_ACTION, ROLLBACK_ACTION, FINISH_ACTION))
-        job = CutoverJob(
+        job = steps.CutoverJob(
             id=change.key,
             name=action.replace("_", "-"),
             requested=Timestamp.at(self._documents.now_ms()),
@@ -128,26 +121,26 @@ class CutoverService:
             action=action,
             dry_run=fields.flag("dry_run", default=False),
             accept=fields.flag("accept", default=False),
-            max_pause_ms=fields.number("max_pause_ms", MAX_PAUSE_MS, 1, MAX_PAUSE_MS),
+            max_pause_ms=fields.number("max_pause_ms", steps.MAX_PAUSE_MS, 1, steps.MAX_PAUSE_MS),
         )
         waits = fields.flag("wait", default=False)
         fields.end()
         return job, waits
 
-    async def _run(self, job: Job[CutoverJob]) -> CutoverJob:
+    async def _run(self, job: Job[steps.CutoverJob]) -> steps.CutoverJob:
         job.row = replace(job.row, phase="checking")
         work = {CUTOVER_ACTION: self._cut_over, ROLLBACK_ACTION: self._roll_back, FINISH_ACTION: self._finish}
         await self._context.fibers.run_task(partial(work[job.row.action], job))
         return job.row
 
-    def _cut_over(self, job: Job[CutoverJob]) -> None:
+    def _cut_over(self, job: Job[steps.CutoverJob]) -> None:
         replicator = self._replication.replicator
         if replicator is None:
             raise RewindError("No reachable source is being replicated.", "`rewinddb replicate --status` shows why.")
         ports = [connection.cluster_port for connection in relayed_connections(self._server.clients)]
         duration_s = ACCEPTED_SURVEY_S if job.row.accept and not job.row.dry_run else SURVEY_S
         request = replicator.requests.run(Survey([port for port in ports if port is not None], duration_s))
-        survey = Deadline(self._context, REQUEST_TIMEOUT_S, job).result(request)
+        survey = steps.Deadline(self._context, steps.REQUEST_TIMEOUT_S, job).result(request)
         cutover = Cutover(
             self._context,
             job,
@@ -164,13 +157,13 @@ class CutoverService:
         if _may_proceed(job, problems):
             cutover.run(problems)
 
-    def _roll_back(self, job: Job[CutoverJob]) -> None:
+    def _roll_back(self, job: Job[steps.CutoverJob]) -> None:
         rollback = Rollback(self._context, job, self.reverse_replication)
         problems = [*rollback.check(), *self._member_problems()]
         if _may_proceed(job, problems):
             rollback.run(problems)
 
-    def _finish(self, job: Job[CutoverJob]) -> None:
+    def _finish(self, job: Job[steps.CutoverJob]) -> None:
         if _may_proceed(job, list(finish_problems(self._documents.catalog(), self.reverse_replication))):
             finish(self._context, job)
 
@@ -210,7 +203,7 @@ class CutoverService:
         if document is not None and document.state == ROLLING_BACK:
             recover = partial(self._context.change, abort_rollback)
         elif document is not None and document.state in (HOLDING, UNBLOCKING) and replicator is not None:
-            recover = partial(release_to_source, self._context, document.attempt, replicator.requests.run)
+            recover = partial(steps.release_to_source, self._context, document.attempt, replicator.requests.run)
         else:
             return
         self._recovery.start(self._context.fibers.run_task, recover)
@@ -241,7 +234,7 @@ def _create_switch(server: ServerContext) -> UpstreamSwitch | None:
     )
 
 
-def _may_proceed(job: Job[CutoverJob], problems: list[Problem]) -> bool:
+def _may_proceed(job: Job[steps.CutoverJob], problems: list[Problem]) -> bool:
     """Shows the problems in the job's row. Returns False for a dry run, and raises RewindError if they block it."""
     job.row = replace(job.row, problems=[problem.as_row() for problem in problems])
     if not job.row.dry_run and (message := checks.blocking_message(problems, job.row.accept)):
@@ -249,7 +242,7 @@ def _may_proceed(job: Job[CutoverJob], problems: list[Problem]) -> bool:
     return not job.row.dry_run
 
 
-def _describe(job: CutoverJob) -> LogEvent:
+def _describe(job: steps.CutoverJob) -> LogEvent:
     fields = {name: getattr(job, name) for name in ("name", "action", "held_ms", "seconds", "error")}
     name = f"{job.name} (dry run)" if job.dry_run else job.name
     if job.state != SUCCESSFUL:

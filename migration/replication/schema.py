@@ -22,20 +22,10 @@ from rewinddb.migration.replication.documents import (
     stored_source,
 )
 from rewinddb.migration.replication.worker.messages import SourceCatalog, TableSchema
+from rewinddb.model import effect_types
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
-from rewinddb.model.effect_types import (
-    AlterTable,
-    CreateDatabase,
-    CreateIndex,
-    CreateTable,
-    DropDatabase,
-    DropIndex,
-    DropTable,
-    RenameDatabase,
-    SetWriteHook,
-)
 from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.expected_constraints import NOTHING, expect_effects
 from rewinddb.model.rethinkdb import function_blob
@@ -107,9 +97,9 @@ class SchemaSync:
                 continue
             old = self._catalog.databases_by_uuid.get(uuid)
             if old is None:
-                self.effects.append(CreateDatabase(uuid, name))
+                self.effects.append(effect_types.CreateDatabase(uuid, name))
             else:
-                self.effects.append(RenameDatabase(uuid, name))
+                self.effects.append(effect_types.RenameDatabase(uuid, name))
                 del self._databases[old.name]
             self._databases[name] = uuid
 
@@ -117,13 +107,13 @@ class SchemaSync:
         """Drops the databases that the source has dropped, unless they contain local tables."""
         for uuid in set(self._document.databases) - {*self._source.all_databases, *self._source.unlisted_databases}:
             if uuid in self._catalog.databases_by_uuid and not any(database == uuid for database, _ in self._taken):
-                self.effects.append(DropDatabase(uuid))
+                self.effects.append(effect_types.DropDatabase(uuid))
 
     # -- tables
 
     def _drop(self, key: str, table: Table | None) -> None:
         if table is not None:
-            self.effects.append(DropTable(table.table_id))
+            self.effects.append(effect_types.DropTable(table.table_id))
             self._taken.discard((table.database, table.name))
         self._detach(key, table)
 
@@ -142,7 +132,7 @@ class SchemaSync:
         ]
         for _, table in moved:
             self._taken.discard((table.database, table.name))
-            self.effects.append(AlterTable(table.table_id, {"name": f"renamed_{table.table_id}"}))
+            self.effects.append(effect_types.AlterTable(table.table_id, {"name": f"renamed_{table.table_id}"}))
         for schema, table in moved:
             database, name = self._databases[schema.db], schema.name
             if (database, name) in self._taken:
@@ -150,12 +140,12 @@ class SchemaSync:
                 database, name = table.database, table.name
             if (database, name) not in self._taken:
                 self._taken.add((database, name))
-                self.effects.append(AlterTable(table.table_id, {"database": database, "name": name}))
+                self.effects.append(effect_types.AlterTable(table.table_id, {"database": database, "name": name}))
 
     def _alter(self, schema: TableSchema, table: Table, link: ReplicaDocument) -> None:
         settings = schema.settings
         if any(table.options.get(name) != value for name, value in settings.items()):
-            self.effects.append(AlterTable(table.table_id, settings))
+            self.effects.append(effect_types.AlterTable(table.table_id, settings))
         if lifting := lift_effects(table):  # a former local table must accept and keep the source's rows
             lifted = " and ".join(TableDefinition.of(table).constraints)
             log.warning("%s becomes a replica, which lifts %s", self._catalog.name_of(table), lifted)
@@ -173,7 +163,7 @@ class SchemaSync:
         if uuid in self._catalog.tables_by_uuid:  # a former replica has it
             uuid = _derive_uuid(self._catalog, uuid)
         options = {**schema.settings, "shards": 1}
-        self.effects.append(CreateTable(table_id, uuid, database, name, schema.primary_key, options))
+        self.effects.append(effect_types.CreateTable(table_id, uuid, database, name, schema.primary_key, options))
         self.effects.append(SYNC_STATES.put(self._catalog, str(table_id), NEVER_IN_SYNC))
         self._sync_functions(schema, table_id, {}, ReplicaDocument(source=self._document.id, table=uuid))
 
@@ -222,15 +212,15 @@ class SchemaSync:
         indexes = {name: function_digest(function) for name, function in schema.indexes.items()}
         for name, index_id in index_ids.items():
             if indexes.get(name) != link.indexes.get(name):
-                self.effects.append(DropIndex(table_id, index_id))
+                self.effects.append(effect_types.DropIndex(table_id, index_id))
         for name, function in schema.indexes.items():
             if indexes[name] != link.indexes.get(name) and (definition := decode(name, function)) is not None:
-                self.effects.append(CreateIndex(table_id, self._next_id(), name, definition))
+                self.effects.append(effect_types.CreateIndex(table_id, self._next_id(), name, definition))
         hook = None if schema.write_hook is None else function_digest(schema.write_hook)
         if hook != link.write_hook:
             faults.pop("", None)
             definition = None if schema.write_hook is None else decode("", schema.write_hook)
-            self.effects.append(SetWriteHook(table_id, definition))
+            self.effects.append(effect_types.SetWriteHook(table_id, definition))
         remaining = {name: fault for name, fault in faults.items() if not name or name in indexes}
         if remaining:
             self.problems[schema.id] = " ".join(remaining.values())

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from rewinddb.backup.vaults.planning.proved_states import require_proved
+from rewinddb.dump import schema
 from rewinddb.dump.cleanup import CreatedObjects
 from rewinddb.dump.driver_client import (
     ConnectionParams,
@@ -24,16 +25,6 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.formats.archive_format import TableInfo
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.dump.schema import (
-    TableLoadPlan,
-    has_index,
-    index_functions,
-    prepare_tables,
-    restore_expiry,
-    restore_indexes,
-    restore_write_rules,
-    wait_for_table,
-)
 from rewinddb.migration.restore_into.accounts import account_notices
 from rewinddb.migration.restore_into.conditional_writes import ConditionalWriter
 from rewinddb.migration.restore_into.definitions import (
@@ -188,7 +179,7 @@ class RemoteRestore:
     def _plan(self, past: TableAtTarget, name: TableName, is_new: bool, bar: ProgressBar) -> TablePlan:
         plan = TablePlan(past, name, is_new)
         if not is_new:
-            wait_for_table(self._session, name, "ready_for_reads")
+            schema.wait_for_table(self._session, name, "ready_for_reads")
         if self._keys is not None:
             if is_new:
                 raise ToolFailed(
@@ -240,10 +231,10 @@ class RemoteRestore:
             if plan.changed:
                 self._rewrite_skipped_rows(plan, tables[plan.past.name].has_hook)
             self._session.run(f"sync {plan.name}", r.db(plan.name.database).table(plan.name.table).sync())
-        functions = [TableLoadPlan(plan.past.name, plan.name, plan.functions) for plan in plans]
+        functions = [schema.TableLoadPlan(plan.past.name, plan.name, plan.functions) for plan in plans]
         _, version = server_version(self._session)
-        restore_indexes(self._session, functions, version, warn, bar)
-        hooked = restore_write_rules(self._session, functions, version, warn)
+        schema.restore_indexes(self._session, functions, version, warn, bar)
+        hooked = schema.restore_write_rules(self._session, functions, version, warn)
         for plan in plans:
             indexes = plan.functions.indexes
             refused = missing_functions(self._session, plan.name, {}, plan.functions).indexes if indexes else ()
@@ -265,7 +256,7 @@ class RemoteRestore:
 
     def create_tables(self, plans: Sequence[TablePlan], warn: Callable[[str], None]) -> dict[TableName, LoadedTable]:
         """Creates missing tables with the definitions that they had."""
-        planned = {plan.name: TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
+        planned = {plan.name: schema.TableLoadPlan(plan.past.name, plan.name, plan.past.info) for plan in plans}
         _, version = server_version(self._session)
         creator, new = TableCreator(self._session, warn), {plan.name for plan in plans if plan.is_new}
         for one in plans:
@@ -273,25 +264,29 @@ class RemoteRestore:
                 creator.create(one.past, one.past.placement, one.name)
             elif one.is_new and one.past.verdict is not None:
                 warn(f"The shards, replicas and grants of {one.past.name} were not recorded, so {one.name} lacks them.")
-        tables = prepare_tables(self._session, list(planned.values()), version, CreatedObjects(), force=True, create={})
+        tables = schema.prepare_tables(
+            self._session, list(planned.values()), version, CreatedObjects(), force=True, create={}
+        )
         for table in tables.values():
             table.is_new = table.name in new
         if self._keys is None:
             incomplete = [lacking for plan in planned.values() for lacking in self._lacking(plan, tables[plan.source])]
-            restore_indexes(self._session, incomplete, version, warn)
-            hooked = restore_write_rules(self._session, incomplete, version, warn)
+            schema.restore_indexes(self._session, incomplete, version, warn)
+            hooked = schema.restore_write_rules(self._session, incomplete, version, warn)
             for plan in incomplete:
                 tables[plan.source].has_hook |= plan.target in hooked
-            restore_expiry(self._session, incomplete, lambda _: None, warn)
+            schema.restore_expiry(self._session, incomplete, lambda _: None, warn)
         return tables
 
-    def _lacking(self, plan: TableLoadPlan, table: LoadedTable) -> list[TableLoadPlan]:
+    def _lacking(self, plan: schema.TableLoadPlan, table: LoadedTable) -> list[schema.TableLoadPlan]:
         """Returns the indexes and hook that an empty table lacks, since an interrupted run may have created it."""
         stored = r.db(table.name.database).table(table.name.table)
         if not table.is_new and not self._session.run(f"read {table.name}", stored.is_empty()):
             return []
-        present = index_functions(self._session, table.name)
-        indexes = tuple(index for index in plan.info.indexes if index.name not in present or has_index(present, index))
+        present = schema.index_functions(self._session, table.name)
+        indexes = tuple(
+            index for index in plan.info.indexes if index.name not in present or schema.has_index(present, index)
+        )
         hook = None if table.has_hook else plan.info.hook
         return [replace(plan, info=replace(plan.info, indexes=indexes, hook=hook))]
 

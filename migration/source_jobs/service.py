@@ -26,13 +26,7 @@ from rewinddb.migration.source_jobs.hidden_tables import replication_advice, wit
 from rewinddb.migration.source_jobs.proving import Prover, selects
 from rewinddb.migration.source_jobs.restore import SourceRestore
 from rewinddb.migration.source_jobs.undo import SourceUndo
-from rewinddb.migration.source_jobs.worker.messages import (
-    REPLICA_STATES,
-    DeleteAtSource,
-    JudgeReplicas,
-    ReplicaState,
-    ReplicaStates,
-)
+from rewinddb.migration.source_jobs.worker import messages
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
 from rewinddb.model.users import HISTORY
@@ -57,7 +51,7 @@ class SourceJobs:
             prover=self._prover,
             applied_index=lambda: server.node.applied_index,
         )
-        server.system_tables.add(computed_table(REPLICA_STATES, self._replica_states, is_open=True))
+        server.system_tables.add(computed_table(messages.REPLICA_STATES, self._replica_states, is_open=True))
         server.documents.queues.amend_success = self._amend_success
 
     @property
@@ -68,7 +62,7 @@ class SourceJobs:
         context, ended = self._context, resumable_replication(self._documents.catalog())
         if ended is None or not context.is_proxy:
             return Resumption()
-        identity_check = DeleteAtSource(access=context.access_to(ended.source), rows=[])
+        identity_check = messages.DeleteAtSource(access=context.access_to(ended.source), rows=[])
         try:
             await job.wait_for(context.backups.launcher.start(identity_check).done)
         except RewindError as error:
@@ -138,7 +132,7 @@ class SourceJobs:
         if access is None or not rows:
             return
         context.check_writable()
-        await job.wait_for(context.backups.launcher.start(DeleteAtSource(access=access, rows=rows)).done)
+        await job.wait_for(context.backups.launcher.start(messages.DeleteAtSource(access=access, rows=rows)).done)
         if any(keys.values()):
             failure = f"The rows are deleted in {access.url}, but not their past. Erase them again once it replicates."
             await self._prover.require([str(table.name) for table, _ in rows], job.check_cancelled, failure)
@@ -147,33 +141,33 @@ class SourceJobs:
         catalog = self._documents.catalog()
         return any(selects(names, catalog.name_of(table)) for table in replicas(catalog).values())
 
-    def _replica_states(self, env: Env, key: Any) -> ReplicaStates:
+    def _replica_states(self, env: Env, key: Any) -> messages.ReplicaStates:
         """Computes the row of `replica_states` for the key [recovery target, names].
 
         Users other than `admin` see the tables whose past they may read, without the grants.
         """
         is_pair = isinstance(key, list) and len(key) == 2 and isinstance(key[1], list)
         if not is_pair or not all(isinstance(name, str) for name in key[1]):
-            raise ReqlOpFailedError(f"A row of `{REPLICA_STATES}` is read with get([recovery target, names]).")
-        request = JudgeReplicas(to=target_text(key[0], self._history.now_ms()), names=key[1])
+            raise ReqlOpFailedError(f"A row of `{messages.REPLICA_STATES}` is read with get([recovery target, names]).")
+        request = messages.JudgeReplicas(to=target_text(key[0], self._history.now_ms()), names=key[1])
 
-        async def judge() -> ReplicaStates:
+        async def judge() -> messages.ReplicaStates:
             await self._prover.settle(request.to, request.names, lambda: None)
             await self._history.wait_until_readable(self._context.applied_index())
             return await self._history.run(request, request.to, user=env.user)
 
-        states: ReplicaStates = env.fibers.wait(Deferred.fromCoroutine(judge()))
+        states: messages.ReplicaStates = env.fibers.wait(Deferred.fromCoroutine(judge()))
         if env.permissions is None:
             return states
-        return ReplicaStates([_without_grants(one) for one in states.tables if _may_read(env, one)])
+        return messages.ReplicaStates([_without_grants(one) for one in states.tables if _may_read(env, one)])
 
 
-def _without_grants(state: ReplicaState) -> ReplicaState:
+def _without_grants(state: messages.ReplicaState) -> messages.ReplicaState:
     placement = state.placement and replace(state.placement, grants=None, database_grants=None, accounts=None)
     return replace(state, placement=placement)
 
 
-def _may_read(env: Env, state: ReplicaState) -> bool:
+def _may_read(env: Env, state: messages.ReplicaState) -> bool:
     database, table = state.verdict.table.split(".", 1)
     past = HistoricalTable(database=state.database_id, table=state.id, database_name=database, table_name=table)
     return all(has_historical_permission(env.data.catalog, env.user, one, past) for one in ("read", HISTORY))

@@ -20,19 +20,8 @@ from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 from rewinddb.operating_system.tls_client import client_context
 from rewinddb.reql.context.http_interface import HttpFailure, HttpRequest
-from rewinddb.server.alerts import ALERT_TEST
+from rewinddb.server.alerts import ALERT_TEST, messages
 from rewinddb.server.alerts.documents import AlertTarget, Notification
-from rewinddb.server.alerts.messages import (
-    CHAT_LENGTH,
-    MAIL,
-    PAGERDUTY,
-    SLACK,
-    AlertSource,
-    build_email,
-    chat_messages,
-    web_messages,
-    without_details,
-)
 
 log = logging.getLogger("rewinddb.server")
 
@@ -89,7 +78,7 @@ class _SmtpOverTls(_Smtp, smtplib.SMTP_SSL):
     pass
 
 
-def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification]) -> None:
+def send(target: AlertTarget, source: messages.AlertSource, alerts: Sequence[Notification]) -> None:
     """Notifies a target of alerts. Blocks. Raises DeliveryFailed.
 
     After a refusal, the remaining alerts are sent one by one, so that none of them blocks the others.
@@ -107,34 +96,34 @@ def send(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification
 
 def _send_together(
     target: AlertTarget,
-    source: AlertSource,
+    source: messages.AlertSource,
     alerts: Sequence[Notification],
     delivered: set[str],
-    chat_length: int = CHAT_LENGTH,
+    chat_length: int = messages.CHAT_LENGTH,
 ) -> None:
     """Adds the ID of each alert to `delivered` as soon as the target has it."""
     post = partial(_post, ca_file=expand_home(target.tls_ca_file), proxy=proxy_for(target.url, target.proxy))
-    if target.kind == MAIL:
+    if target.kind == messages.MAIL:
         _send_mail(target, source, alerts, delivered)
-    elif target.kind == SLACK:
-        for message in chat_messages(source, alerts, chat_length):
+    elif target.kind == messages.SLACK:
+        for message in messages.chat_messages(source, alerts, chat_length):
             _outlasting_rate_limit(partial(post, target.url, {"text": message.text}))
             delivered.update(message.completes)
     else:  # PagerDuty takes one event per request and limits their rate: a retry continues where this attempt stopped
-        for batch in [[alert] for alert in alerts] if target.kind == PAGERDUTY else [alerts]:
-            for url, document in web_messages(target, source, batch):
+        for batch in [[alert] for alert in alerts] if target.kind == messages.PAGERDUTY else [alerts]:
+            for url, document in messages.web_messages(target, source, batch):
                 post(url, document)
             delivered.update(alert.id for alert in batch)
 
 
 def _send_separately(
-    target: AlertTarget, source: AlertSource, alerts: Sequence[Notification], delivered: set[str]
+    target: AlertTarget, source: messages.AlertSource, alerts: Sequence[Notification], delivered: set[str]
 ) -> None:
     """Sends each alert whole, or else in shorter parts, or else without its details. Raises the last refusal."""
     refusals: list[MessageRefused] = []
     for alert in alerts:
-        attempts = [(alert, CHAT_LENGTH), *[(alert, SHORT_CHAT_LENGTH)] * (target.kind == SLACK)]
-        attempts += [(without_details(alert), CHAT_LENGTH)] * (alert.type != ALERT_TEST)
+        attempts = [(alert, messages.CHAT_LENGTH), *[(alert, SHORT_CHAT_LENGTH)] * (target.kind == messages.SLACK)]
+        attempts += [(messages.without_details(alert), messages.CHAT_LENGTH)] * (alert.type != ALERT_TEST)
         for version, chat_length in attempts:
             try:
                 _send_together(target, source, [version], delivered, chat_length)
@@ -224,7 +213,9 @@ def _post(url: str, document: Any, ca_file: str, proxy: str) -> None:
         raise limited
 
 
-def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notification], delivered: set[str]) -> None:
+def _send_mail(
+    target: AlertTarget, source: messages.AlertSource, alerts: Sequence[Notification], delivered: set[str]
+) -> None:
     parts = urlsplit(target.url)
     user = unquote(parts.username or "")
     port = parts.port or (SUBMISSION_PORT if user and parts.scheme == "smtp" else SMTP_PORTS[parts.scheme])
@@ -238,7 +229,7 @@ def _send_mail(target: AlertTarget, source: AlertSource, alerts: Sequence[Notifi
             if user:
                 _log_in(server, user, _read_password(target.password_file))
             server.reply_s = 2 * SMTP_REPLY_S
-            refused = server.send_message(build_email(target, source, alerts))
+            refused = server.send_message(messages.build_email(target, source, alerts))
     except smtplib.SMTPResponseException as error:
         reason = (
             error.smtp_error.decode("utf-8", "replace") if isinstance(error.smtp_error, bytes) else error.smtp_error

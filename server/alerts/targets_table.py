@@ -14,17 +14,9 @@ from urllib.parse import SplitResult, urlsplit
 
 from rewinddb.model.documents import replace, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.server.alerts import messages
 from rewinddb.server.alerts.delivery import NO_PROXY, SMTP_PORTS
 from rewinddb.server.alerts.documents import ALERTS, TARGETS, AlertTarget
-from rewinddb.server.alerts.messages import (
-    ALERTMANAGER,
-    ALERTMANAGER_PATH,
-    KINDS,
-    MAIL,
-    PAGERDUTY,
-    PAGERDUTY_URL,
-    WEBHOOK,
-)
 from rewinddb.server.alerts.service import AlertService
 from rewinddb.server.alerts.state import without_target
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
@@ -92,11 +84,13 @@ def parse_target(key: Any, row: Row) -> AlertTarget:
     fields = RowParser(TARGETS.name, row)
     fields.any("name")
     url = fields.text("url", "")
-    kind = fields.text("kind", MAIL if url.partition(":")[0] in SMTP_PORTS else WEBHOOK, KINDS)
+    kind = fields.text(
+        "kind", messages.MAIL if url.partition(":")[0] in SMTP_PORTS else messages.WEBHOOK, messages.KINDS
+    )
     target = AlertTarget(
         name=key,
         kind=kind,
-        url=url or (PAGERDUTY_URL if kind == PAGERDUTY else ""),
+        url=url or (messages.PAGERDUTY_URL if kind == messages.PAGERDUTY else ""),
         routing_key=fields.text("routing_key", ""),
         mail_from=fields.text("from", ""),
         mail_to=fields.names("to", "to"),
@@ -109,17 +103,17 @@ def parse_target(key: Any, row: Row) -> AlertTarget:
         enabled=fields.flag("enabled", default=True),
     )
     fields.end()
-    return _check_mail(target) if kind == MAIL else _check_web(target)
+    return _check_mail(target) if kind == messages.MAIL else _check_web(target)
 
 
 def _check_web(target: AlertTarget) -> AlertTarget:
     parts = _split(target.url)
     if parts.scheme not in ("http", "https") or not parts.hostname:
         raise refuse(f"The `url` of a target of kind {target.kind} must start with https:// or http://.")
-    if target.kind == ALERTMANAGER and not parts.path.endswith(ALERTMANAGER_PATH):
-        url = parts._replace(path=parts.path.rstrip("/") + ALERTMANAGER_PATH).geturl()
+    if target.kind == messages.ALERTMANAGER and not parts.path.endswith(messages.ALERTMANAGER_PATH):
+        url = parts._replace(path=parts.path.rstrip("/") + messages.ALERTMANAGER_PATH).geturl()
         target = replace(target, url=url)
-    if (target.kind == PAGERDUTY) != bool(target.routing_key):
+    if (target.kind == messages.PAGERDUTY) != bool(target.routing_key):
         raise refuse("A target of kind pagerduty needs the `routing_key` of its integration, and no other has one.")
     if target.mail_from or target.mail_to or target.password_file or not target.starttls:
         raise refuse("`from`, `to`, `starttls` and `password_file` apply only to the kind mail.")

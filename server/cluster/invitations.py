@@ -12,15 +12,8 @@ from rewinddb.consensus.handshake import KEY_BYTES
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.context.env import Env
+from rewinddb.server.cluster import join_protocol
 from rewinddb.server.cluster.cluster import Cluster
-from rewinddb.server.cluster.join_protocol import (
-    SECRET_BYTES,
-    VERSION,
-    Invitation,
-    ReceivedJoinRequest,
-    encode_token,
-    invitation_key,
-)
 from rewinddb.server.cluster.members import INVITATIONS, current_members
 from rewinddb.server.jobs.documents import time_at
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
@@ -52,12 +45,12 @@ class InvitationRow(TypedDict):
 
 
 def refusal_reason(
-    document: InvitationDocument | None, request: ReceivedJoinRequest, cluster_id: str, now_ms: int
+    document: InvitationDocument | None, request: join_protocol.ReceivedJoinRequest, cluster_id: str, now_ms: int
 ) -> str:
     """Returns the reason for refusing a request, or "". `document` is the invitation that it names, if that exists."""
     payload = request.payload
-    if payload.version != VERSION:
-        return f"it uses protocol version {payload.version}, but this member uses version {VERSION}"
+    if payload.version != join_protocol.VERSION:
+        return f"it uses protocol version {payload.version}, but this member uses version {join_protocol.VERSION}"
     if payload.cluster_id != cluster_id:
         return f"this member belongs to the cluster {cluster_id}, the token to {payload.cluster_id[:64]}"
     if document is None:
@@ -91,12 +84,14 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
             raise ReqlOpFailedError("No server can join: `cluster.enabled` is false on this server.")
         if "key" in change.new:
             return dict(_invite(change, change.new))
-        secret = secrets.token_bytes(SECRET_BYTES)
-        row = _invite(change, {**change.new, "key": invitation_key(secret).hex()})
+        secret = secrets.token_bytes(join_protocol.SECRET_BYTES)
+        row = _invite(change, {**change.new, "key": join_protocol.invitation_key(secret).hex()})
         members = list(current_members(change.catalog, cluster.cluster_id).values())
         members.sort(key=lambda member: member.member_id != cluster.leader_id)
         addresses = tuple(member.address for member in members)
-        row["token"] = encode_token(Invitation(addresses, cluster.cluster_id, change.key, secret))
+        row["token"] = join_protocol.encode_token(
+            join_protocol.Invitation(addresses, cluster.cluster_id, change.key, secret)
+        )
         return dict(row)
 
     return SystemTable(INVITATIONS, rows, write=write, changes_catalog=True, admin_only=True)

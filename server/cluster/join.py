@@ -18,16 +18,7 @@ from rewinddb.consensus.releases import MEMBER_FEATURES
 from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.tls_client import client_context
 from rewinddb.server import VERSION
-from rewinddb.server.cluster.join_protocol import (
-    LENGTH,
-    MAX_BYTES,
-    NOT_A_MEMBER,
-    Invitation,
-    JoinRefused,
-    JoinRequest,
-    Membership,
-    decode_token,
-)
+from rewinddb.server.cluster import join_protocol
 from rewinddb.server.cluster.members import split_address
 from rewinddb.server.host.data_directory import DataDirectory
 
@@ -62,7 +53,7 @@ def join(settings: Settings, directory: DataDirectory, say: Callable[[str], None
 
     Raises BadSetting for an invalid token, JoinRefused or RewindError.
     """
-    invitation = decode_token(settings.cluster.join)
+    invitation = join_protocol.decode_token(settings.cluster.join)
     identity = directory.identity
     if identity.cluster_id == invitation.cluster_id:
         log.info("this server is already member %d of the cluster", identity.member_id)
@@ -77,7 +68,7 @@ def join(settings: Settings, directory: DataDirectory, say: Callable[[str], None
     say(f"Joining the cluster {invitation.cluster_id} ...")
     try:
         membership = _request_membership(settings, invitation, identity.server_id)
-    except JoinRefused as error:
+    except join_protocol.JoinRefused as error:
         is_empty = f"The data directory {directory.path} is empty"
         error.hint = f"{is_empty}: if this server was already a member, check that its disk is mounted."
         raise
@@ -88,12 +79,14 @@ def join(settings: Settings, directory: DataDirectory, say: Callable[[str], None
     return settings
 
 
-def _request_membership(settings: Settings, invitation: Invitation, server_id: str) -> Membership:
+def _request_membership(
+    settings: Settings, invitation: join_protocol.Invitation, server_id: str
+) -> join_protocol.Membership:
     until = time.monotonic() + JOIN_TIMEOUT_S
     errors: dict[str, str] = {}
     while True:
         for address in invitation.addresses:
-            request = JoinRequest(
+            request = join_protocol.JoinRequest(
                 invitation,
                 server_id=server_id,
                 name=server_name(settings),
@@ -103,7 +96,7 @@ def _request_membership(settings: Settings, invitation: Invitation, server_id: s
             )
             try:
                 return request.decode_response(_exchange(address, request.to_bytes(), settings.cluster.tls))
-            except JoinRefused:
+            except join_protocol.JoinRefused:
                 raise
             except (OSError, ValueError) as error:
                 if errors.get(address) != str(error):
@@ -130,7 +123,7 @@ def _exchange(address: str, request: bytes, tls: Tls) -> bytes:
                 return _round_trip(plain, request)
             except OSError:
                 if _speaks_tls(endpoint):
-                    raise JoinRefused(
+                    raise join_protocol.JoinRefused(
                         f"{address} uses TLS, but this server has no `cluster.tls`. {_TLS_HINT}"
                     ) from None
                 raise
@@ -139,7 +132,7 @@ def _exchange(address: str, request: bytes, tls: Tls) -> bytes:
                 return _round_trip(secured, request)
         except ssl.SSLError as error:
             if error.reason in _NO_TLS_REASONS:
-                raise JoinRefused(
+                raise join_protocol.JoinRefused(
                     f"{address} does not use TLS, but this server has `cluster.tls`. {_TLS_HINT}"
                 ) from error
             raise OSError(f"TLS failed: {getattr(error, 'verify_message', '') or error.reason or error}") from error
@@ -167,9 +160,9 @@ def _speaks_tls(endpoint: tuple[str, int]) -> bool:
 
 def _round_trip(connection: socket.socket, request: bytes) -> bytes:
     connection.sendall(request)
-    length = LENGTH.unpack(_read_exactly(connection, LENGTH.size))[0]
-    if length > MAX_BYTES:
-        raise JoinRefused(NOT_A_MEMBER)
+    length = join_protocol.LENGTH.unpack(_read_exactly(connection, join_protocol.LENGTH.size))[0]
+    if length > join_protocol.MAX_BYTES:
+        raise join_protocol.JoinRefused(join_protocol.NOT_A_MEMBER)
     return _read_exactly(connection, length)
 
 

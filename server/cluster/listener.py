@@ -23,19 +23,10 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.fibers import Timers
 from rewinddb.reql.context.waiting import pause
+from rewinddb.server.cluster import join_protocol
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.discovery_protocol import AdmissionRequest
 from rewinddb.server.cluster.invitations import STORED_INVITATIONS, InvitationDocument, refusal_reason
-from rewinddb.server.cluster.join_protocol import (
-    LENGTH,
-    MAGIC,
-    MAX_BYTES,
-    JoinPayload,
-    JoinRefused,
-    Membership,
-    ReceivedJoinRequest,
-    encode_refusal,
-)
 from rewinddb.server.cluster.member_queries import insert_member
 from rewinddb.server.cluster.sealed_exchange import MAGIC as PEER_MAGIC
 from rewinddb.server.cluster.sealed_exchange import WRONG_SECRET, ExchangeServer
@@ -47,7 +38,7 @@ MAX_UNIDENTIFIED: Final = 64
 INVITATION_POLL_S: Final = 0.1
 INVITATION_ATTEMPTS: Final = 20  # attempts; a new invitation may not have been applied here yet
 
-JoinResponder = Callable[[ReceivedJoinRequest], Deferred[bytes]]
+JoinResponder = Callable[[join_protocol.ReceivedJoinRequest], Deferred[bytes]]
 
 
 class DiscoveryEndpoint(NamedTuple):
@@ -105,8 +96,8 @@ class ClusterPortConnection(TwistedProtocol):
 
     def dataReceived(self, data: bytes) -> None:
         self._data += data
-        if len(self._data) >= len(MAGIC):
-            if self._data.startswith(MAGIC):
+        if len(self._data) >= len(join_protocol.MAGIC):
+            if self._data.startswith(join_protocol.MAGIC):
                 self._read_join_request()
             elif self._data.startswith(PEER_MAGIC) and (peers := self._factory.peers) is not None:
                 receive = partial(self._read_discovery_request, peers, ExchangeServer(KeyExchange(peers.key)))
@@ -126,11 +117,11 @@ class ClusterPortConnection(TwistedProtocol):
         link.dataReceived(data)
 
     def _read_join_request(self) -> None:
-        start = len(MAGIC) + LENGTH.size
+        start = len(join_protocol.MAGIC) + join_protocol.LENGTH.size
         if self._is_request_pending or len(self._data) < start:
             return
-        length = LENGTH.unpack_from(self._data, len(MAGIC))[0]
-        if length > MAX_BYTES:
+        length = join_protocol.LENGTH.unpack_from(self._data, len(join_protocol.MAGIC))[0]
+        if length > join_protocol.MAX_BYTES:
             self._abort()
             return
         end = start + length + MAC_BYTES
@@ -139,9 +130,9 @@ class ClusterPortConnection(TwistedProtocol):
         self._is_request_pending = True
         data = self._data
         try:
-            request = ReceivedJoinRequest(data[start : start + length], data[start + length : end])
-        except JoinRefused as error:
-            self._respond(encode_refusal(error.message))
+            request = join_protocol.ReceivedJoinRequest(data[start : start + length], data[start + length : end])
+        except join_protocol.JoinRefused as error:
+            self._respond(join_protocol.encode_refusal(error.message))
             return
         self._mark_identified()
         self._factory.answer(request).addCallback(self._respond)
@@ -195,7 +186,7 @@ class JoinHandler:
         self._catalog = catalog
         self._now_ms = now_ms
 
-    def answer(self, request: ReceivedJoinRequest) -> Deferred[bytes]:
+    def answer(self, request: join_protocol.ReceivedJoinRequest) -> Deferred[bytes]:
         def failed(failure: Failure) -> bytes:
             error = failure.value
             known = isinstance(error, ReqlError | RewindError)
@@ -203,20 +194,20 @@ class JoinHandler:
                 log.error("unexpected error while handling a join request", exc_info=error)
             reason = getattr(error, "message", "internal error; see that member's log")
             log.warning("refused the join request of server %s: %s", request.payload.server_id[:64], reason)
-            return encode_refusal(reason)
+            return join_protocol.encode_refusal(reason)
 
         response: Deferred[bytes] = self._cluster.fibers.run_task(lambda: self._admit(request))
         return response.addErrback(failed)
 
-    def _admit(self, request: ReceivedJoinRequest) -> bytes:
+    def _admit(self, request: join_protocol.ReceivedJoinRequest) -> bytes:
         """Runs in a fiber. Raises JoinRefused or the leader's error."""
         payload, cluster = request.payload, self._cluster
         document = self._find(payload.invitation_id)
         reason = refusal_reason(document, request, cluster.cluster_id, self._now_ms())
         if reason or document is None:
-            raise JoinRefused(reason)
+            raise join_protocol.JoinRefused(reason)
         if is_too_old(payload.program):
-            raise JoinRefused(TOO_FAR_APART)
+            raise join_protocol.JoinRefused(TOO_FAR_APART)
         membership = add_member(cluster, self._secret, payload, payload.invitation_id)
         return request.grant(KeyExchange(bytes.fromhex(document.key)), membership)
 
@@ -230,8 +221,8 @@ class JoinHandler:
 
 
 def add_member(
-    cluster: Cluster, secret: bytes, payload: JoinPayload | AdmissionRequest, invitation_id: str
-) -> Membership:
+    cluster: Cluster, secret: bytes, payload: join_protocol.JoinPayload | AdmissionRequest, invitation_id: str
+) -> join_protocol.Membership:
     """Adds a member through the leader. Runs in a fiber. Raises the leader's error."""
     about = {"address": payload.address, "version": payload.program, "features": list(payload.features)}
     fields = {"invitation": invitation_id, "server_id": payload.server_id, "name": payload.name, **about}
@@ -240,4 +231,4 @@ def add_member(
     addresses.pop(row["id"], None)
     addresses.setdefault(cluster.member_id, cluster.me.address)
     log.info("server %s joins as member %d", payload.server_id, row["id"])
-    return Membership(row["id"], row["name"], secret, addresses)
+    return join_protocol.Membership(row["id"], row["name"], secret, addresses)

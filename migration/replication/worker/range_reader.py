@@ -16,19 +16,11 @@ from typing import Any, Final
 from rewinddb.dump.driver_client import RAW_FORMATS, r, read_rows
 from rewinddb.dump.invalid_text import InvalidText
 from rewinddb.migration.digest_queries import digest_query, rows_between, rows_with_keys
+from rewinddb.migration.replication.worker import messages
 from rewinddb.migration.replication.worker.event_repair import EventRepair
 from rewinddb.migration.replication.worker.feeds import SourceFeed, describe_error
 from rewinddb.migration.replication.worker.foreign_load import CountingTarget, ForeignLoad, total_queries
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadItem, ReadRange
-from rewinddb.migration.replication.worker.messages import (
-    RECEIVING_INTERVAL_S,
-    RangeEnd,
-    Read,
-    ReadComplete,
-    ReadFailed,
-    Receiving,
-    ThrottleChanged,
-)
 from rewinddb.migration.replication.worker.outbox import (
     BLOCK_BYTES,
     CHUNK_ROWS,
@@ -54,7 +46,7 @@ class ReadResponse:
     The last event for a key always carries its newest version. Older versions that are still buffered are dropped.
     """
 
-    def __init__(self, outbox: EventOutbox, read: Read, primary_key: str) -> None:
+    def __init__(self, outbox: EventOutbox, read: messages.Read, primary_key: str) -> None:
         self._outbox = outbox
         self._read = read
         self._primary_key = primary_key
@@ -112,7 +104,7 @@ class RangeReader:
         self._outbox = outbox
         self._is_throttled = False  # as last reported
         self._probe_query = r.expr(1)
-        self._reads: queue.PriorityQueue[tuple[bool, int, Read]] = queue.PriorityQueue()
+        self._reads: queue.PriorityQueue[tuple[bool, int, messages.Read]] = queue.PriorityQueue()
         self._numbers = count()
         self._estimators: defaultdict[str, RangeEstimator] = defaultdict(RangeEstimator)  # by table
         self._range_rows = 0
@@ -129,7 +121,7 @@ class RangeReader:
         )
         threading.Thread(target=self._run, name="read ranges", daemon=True).start()
 
-    def submit(self, read: Read) -> None:
+    def submit(self, read: messages.Read) -> None:
         """Reads run in order, except that FindRangeEnd goes first, because the server's next request depends on it."""
         self._reads.put((not isinstance(read.request, FindRangeEnd), next(self._numbers), read))
 
@@ -144,18 +136,18 @@ class RangeReader:
                     self._connection = self._target.connect()
                 if isinstance(read.request, FindRangeEnd):
                     rows, last = self._find_range_end(read.request, feed)
-                    self._outbox.send(RangeEnd(read.table, read.feed, read.is_comparison, rows, last))
+                    self._outbox.send(messages.RangeEnd(read.table, read.feed, read.is_comparison, rows, last))
                 else:
                     self._read_rows(read, read.request, feed)
-                    self._outbox.send(ReadComplete(read.table, read.feed, read.is_comparison))
+                    self._outbox.send(messages.ReadComplete(read.table, read.feed, read.is_comparison))
             except Exception as error:  # if this thread died, the table would stay out of sync unnoticed
-                self._outbox.send(ReadFailed(read.table, read.feed, describe_error(error)))
+                self._outbox.send(messages.ReadFailed(read.table, read.feed, describe_error(error)))
                 if self._connection is not None:
                     self._connection.close(noreply_wait=False)
                 self._estimators[read.table].fail()
                 feed.restart(isinstance(error, DocumentTooLarge | InvalidText))
 
-    def _read_rows(self, read: Read, request: ReadRange | FetchRows, feed: SourceFeed) -> None:
+    def _read_rows(self, read: messages.Read, request: ReadRange | FetchRows, feed: SourceFeed) -> None:
         table, primary_key = feed.query(), feed.table.primary_key
         if isinstance(request, FetchRows):
             query, nearby_key = rows_with_keys(table, request.keys), request.keys[0]
@@ -181,13 +173,13 @@ class RangeReader:
                 largest = max(largest, len(batch))
                 if response.add(batch):
                     break
-                if not read.is_comparison and monotonic_seconds() - reported_s >= RECEIVING_INTERVAL_S:
+                if not read.is_comparison and monotonic_seconds() - reported_s >= messages.RECEIVING_INTERVAL_S:
                     reported_s = monotonic_seconds()
-                    self._outbox.send(Receiving(read.table, read.feed, is_scan=True))
+                    self._outbox.send(messages.Receiving(read.table, read.feed, is_scan=True))
                 self._pacer.after_batch(sum(map(len, batch)))
                 if self._pacer.is_throttled != self._is_throttled:
                     self._is_throttled = self._pacer.is_throttled
-                    self._outbox.send(ThrottleChanged(self._is_throttled))
+                    self._outbox.send(messages.ThrottleChanged(self._is_throttled))
         if max_rows is not None and rows > 2 * RETHINKDB_CPU_SHARDS * max_rows:
             self._cpu_shards = max(largest // options["max_batch_rows"], 1)
         if isinstance(request, ReadRange) and request.upto is not None:

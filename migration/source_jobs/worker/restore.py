@@ -26,16 +26,8 @@ from rewinddb.migration.replication.documents import ENDED_REPLICATION, ONLY_KEY
 from rewinddb.migration.restore_into.placement import temporary_name
 from rewinddb.migration.restore_into.restore import RemoteRestore, TablePlan
 from rewinddb.migration.restore_into.vault_tables import rebuilt_from_scan
+from rewinddb.migration.source_jobs.worker import messages
 from rewinddb.migration.source_jobs.worker.access import open_source
-from rewinddb.migration.source_jobs.worker.messages import (
-    JudgeReplicas,
-    Proceed,
-    ReplicaState,
-    ReplicaStates,
-    RestorePlanned,
-    RestoreToSource,
-    send_for_approval,
-)
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import ToolFailed
@@ -44,19 +36,19 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import Selection, parse_name
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 
-Pipe = WorkerPipe[RestorePlanned, Proceed]
+Pipe = WorkerPipe[messages.RestorePlanned, messages.Proceed]
 
 
-def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
+def judge_replicas(request: messages.JudgeReplicas, pipe: SimplePipe) -> messages.ReplicaStates:
     """Reports for each selected replica whether it is proved complete at a recovery target."""
     planned, selection = request.source.plan(request.to), Selection.parse(request.names)
     with suggesting_workarounds(planned):
         scan = scan_to_target(source := planned.source)
         tables = [one for one in select_tables(scan, ()) if selection.holds(scan.table_name(one).database, one.name)]
         verdicts, catalog = judge_tables(source, scan, tables), scan.state.catalog
-    return ReplicaStates(
+    return messages.ReplicaStates(
         [
-            ReplicaState(
+            messages.ReplicaState(
                 id=catalog.tables[key].uuid,
                 database_id=catalog.tables[key].database,
                 verdict=verdict,
@@ -67,7 +59,7 @@ def judge_replicas(request: JudgeReplicas, pipe: SimplePipe) -> ReplicaStates:
     )
 
 
-def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None:
+def restore_to_source(request: messages.RestoreToSource, pipe: Pipe) -> RestoreJob | None:
     """Restores the job's replicated tables, and returns its updated row, or None if it has no such table."""
     row, names = request.row, [*request.row.databases, *request.row.tables]
     planned = request.source.plan(row.to, names, row.image, row.history)
@@ -123,7 +115,7 @@ def restore_to_source(request: RestoreToSource, pipe: Pipe) -> RestoreJob | None
         local = [one for one in tables if one.table_id not in chosen]
         new = [plan.name for plan in plans if plan.is_new]
         created = [*map(str, new), *(f"{name.database}.{temporary_name(str(name.table))}" for name in new)]
-        send_for_approval(pipe, RestorePlanned(row=row, remote=remote, local=local, created=created))
+        messages.send_for_approval(pipe, messages.RestorePlanned(row=row, remote=remote, local=local, created=created))
         if row.dry_run:
             return replace(row, lines=[*planned.describe(), f"into the cluster {row.into}"])
         written = _PipeProgress(pipe, "writing", sum(plan.inserted + plan.changed for plan in plans))
