@@ -21,6 +21,7 @@ from rewinddb.dump.schema import TableLoadPlan, prepare_tables
 from rewinddb.migration.directories.findings import Finding
 from rewinddb.migration.directories.inspection import InspectedTable, inspect_table
 from rewinddb.migration.directories.source import Source, open_source
+from rewinddb.migration.upstream.local_queries import RETHINKDB_SYSTEM_TABLES
 from rewinddb.model.documents import to_datum
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.pseudo_binary import make_binary
@@ -29,10 +30,7 @@ from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.proxy.auth import Credential
 from rewinddb.server.system_tables.table import system_table_uuid
 
-_SYSTEM_TABLES = (
-    "cluster_config current_issues db_config jobs logs permissions server_config server_status stats table_config "
-    "table_status users _debug_scratch _debug_stats _debug_table_status"
-)
+_SYSTEM_TABLES = RETHINKDB_SYSTEM_TABLES | {"_debug_scratch", "_debug_stats", "_debug_table_status"}
 
 
 @dataclass
@@ -148,7 +146,7 @@ def _batches(table: InspectedTable) -> Iterator[list[bytes]]:
 def _accounts(source: Source) -> DumpManifest:
     """Describes users and permissions as a dump does. Grants on dropped databases and tables are left out."""
     names = {uuid: TableName(name) for uuid, name in (source.databases | {SYSTEM_DB_UUID: SYSTEM_DATABASE}).items()}
-    names |= {system_table_uuid(name): TableName(SYSTEM_DATABASE, name) for name in _SYSTEM_TABLES.split()}
+    names |= {system_table_uuid(name): TableName(SYSTEM_DATABASE, name) for name in _SYSTEM_TABLES}
     names |= source.table_names
     users: list[dict[str, Any]] = []
     permissions: list[dict[str, Any]] = []
