@@ -6,9 +6,9 @@ status. A single server runs the same code as a cluster of one.
 
 import logging
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import KW_ONLY, dataclass, replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 import orjson
 from twisted.internet.defer import Deferred
@@ -60,9 +60,6 @@ from rewinddb.server.host.loop_lag import LoopLag
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.periodic_tasks import PeriodicTasks
 
-if TYPE_CHECKING:  # the links import this module, for the servers that join through their port
-    from rewinddb.server.cluster.links import ClusterLinks
-
 log = logging.getLogger("rewinddb.server")
 
 SHUTDOWN_TRANSFER_TIMEOUT_S: Final = 3.0
@@ -83,6 +80,22 @@ REMOVED_ERROR: Final = RewindError(
 def old_leader_silence_s(election_timeout_s: float) -> float:
     """After a leader change, the queries forwarded to the old leader fail if it sends no status for this long."""
     return max(OLD_LEADER_TIMEOUT_S, 2 * election_timeout_s)
+
+
+class Links(Protocol):
+    """The connections to the other servers (`server.cluster.links`)."""
+
+    def send_query(self, member: int, payload: bytes) -> bool:
+        """Sends a non-Raft message to a member. Returns False if there is no link."""
+
+    def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
+        """Sets the members to connect to, and closes other links."""
+
+    def refuse_as_too_old(self, member_id: int) -> None: ...
+    def is_linked(self, member: int) -> bool: ...
+    def sent_bytes(self, member: int) -> int: ...
+    def snapshot_progress(self, member: int) -> tuple[int, int] | None:
+        """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
 
 
 @dataclass(eq=False, repr=False)
@@ -108,7 +121,7 @@ class Cluster:
     node: Node
     replica: Replica
     catalog: Catalog
-    links: ClusterLinks
+    links: Links
     forwarder: Forwarder
     fibers: FiberPool
     reactor: Any
