@@ -198,8 +198,11 @@ def issues():
     )
 
 
+METRIC_HELPERS = ("_gauge", "_counter")
+
+
 def metric_declarations(tree):
-    """Yields (name, type, labels, help) for each metric family, `_gauge` call and entry of a table of gauges."""
+    """Yields (name, type, labels, help) for each metric family, call of a helper and entry of a table of gauges."""
     texts = {
         node.lineno: node.value
         for node in ast.walk(tree)
@@ -208,7 +211,7 @@ def metric_declarations(tree):
     for node in ast.walk(tree):
         match node:
             case ast.Call(func=ast.Name(id=function), args=[ast.Constant(value=name), text, *_]) if (
-                function == "_gauge" or function.endswith("MetricFamily")
+                function in METRIC_HELPERS or function.endswith("MetricFamily")
             ):
                 if isinstance(text, ast.Name):
                     text = texts[max(line for line in texts if line < node.lineno)]
