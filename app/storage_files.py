@@ -42,10 +42,7 @@ def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str)
 
 
 def open_storage(
-    rows: Path,
-    rocks: RocksSettings,
-    listeners: MachineListeners | None = None,
-    watched: set[int] | None = None,
+    rows: Path, rocks: RocksSettings, listeners: MachineListeners | None = None, watched: set[int] | None = None
 ) -> Machine:
     """Opens the storage engine and its state machine. Raises RewindError."""
     engine = RocksEngine(rows, rocks)

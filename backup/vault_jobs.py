@@ -161,13 +161,7 @@ def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
 def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         options = (request.retention, request.now_ms, request.dry_run, request.running_since_ms)
-        work = partial(
-            expire_history,
-            vault,
-            *options,
-            progress_reporter(pipe),
-            retires=request.retires,
-        )
+        work = partial(expire_history, vault, *options, progress_reporter(pipe), retires=request.retires)
         result = repeat_after_deletions(vault, work)
     return DeletionReport(
         images=list(result.expiry.images),

@@ -8,18 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from rewinddb.conf.settings import (
-    Admin,
-    Backup,
-    Checkpoints,
-    Cluster,
-    Http,
-    Log,
-    Logging,
-    Server,
-    Settings,
-    Upstream,
-)
+from rewinddb.conf.settings import Admin, Backup, Checkpoints, Cluster, Http, Log, Logging, Server, Settings, Upstream
 
 HTTP: Final = "http"
 OPTIONAL_FEATURES: Final = (HTTP,)

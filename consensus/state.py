@@ -13,16 +13,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final
 
-from rewinddb.consensus.messages import (
-    EMPTY_HARD_STATE,
-    NO_MEMBER,
-    STORAGE,
-    UNLIMITED,
-    Entry,
-    EntryKind,
-    Kind,
-    Message,
-)
+from rewinddb.consensus.messages import EMPTY_HARD_STATE, NO_MEMBER, STORAGE, UNLIMITED, Entry, EntryKind, Kind, Message
 from rewinddb.consensus.raftlog import RaftLog, Storage
 from rewinddb.consensus.reads import PendingReads, ReadState
 from rewinddb.consensus.tracker import Progress, Tracker

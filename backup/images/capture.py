@@ -17,9 +17,7 @@ from rewinddb.backup.images.rate_limit import RateLimit
 from rewinddb.backup.vaults.format.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
-from rewinddb.backup.vaults.planning.restorable import (
-    confirm_written,
-)
+from rewinddb.backup.vaults.planning.restorable import confirm_written
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import DatabaseEffect, TableEffect, named

@@ -27,9 +27,7 @@ from rewinddb.backup.vaults.format.vault_contents import (
 )
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.history_choice import select_history
-from rewinddb.backup.vaults.planning.restorable import (
-    confirm_written,
-)
+from rewinddb.backup.vaults.planning.restorable import confirm_written
 from rewinddb.model.errors import RewindError, UnfitArchive
 
 

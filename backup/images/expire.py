@@ -45,10 +45,7 @@ from rewinddb.backup.vaults.lifecycle.retention import (
 )
 from rewinddb.backup.vaults.lifecycle.tombstones import TOMBSTONES, recording_deletion, trim_tombstones
 from rewinddb.backup.vaults.planning.history_choice import select_history
-from rewinddb.backup.vaults.planning.restorable import (
-    Restorable,
-    survey,
-)
+from rewinddb.backup.vaults.planning.restorable import Restorable, survey
 from rewinddb.backup.vaults.planning.vault_time import listing_end_ms, with_corrected_times
 from rewinddb.model.errors import UnfitArchive
 

@@ -23,13 +23,7 @@ from msgspec.structs import replace
 
 from rewinddb.backup.recovery.queries.sole_writes import find_sole_writes
 from rewinddb.backup.recovery.queries.table_replacements import RESTORES
-from rewinddb.backup.recovery.queries.undo_targets import (
-    NotInLog,
-    TargetsFound,
-    UndoFilter,
-    UndoTargets,
-    WrittenTable,
-)
+from rewinddb.backup.recovery.queries.undo_targets import NotInLog, TargetsFound, UndoFilter, UndoTargets, WrittenTable
 from rewinddb.backup.recovery.reading.condition_check import check_conditions
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History

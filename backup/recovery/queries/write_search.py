@@ -18,13 +18,7 @@ from rewinddb.backup.recovery.queries.write_variants import Statement, Statement
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import image_catalog
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.query_scan import (
-    QueryScan,
-    ScannedEntry,
-    count_rows,
-    overlaps,
-    total_rows,
-)
+from rewinddb.backup.recovery.reading.query_scan import QueryScan, ScannedEntry, count_rows, overlaps, total_rows
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
 from rewinddb.backup.vaults.format.key_filters import KeyFilter

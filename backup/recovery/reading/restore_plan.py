@@ -16,17 +16,9 @@ from rewinddb.backup.recovery.reading.local_log import LocalLogInfo, LogSegmentR
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.vaults.format.plan import NoBaseImage, ReplayPlan
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import (
-    HistoryListing,
-    image_of,
-    manifest_name,
-)
+from rewinddb.backup.vaults.format.vault_contents import HistoryListing, image_of, manifest_name
 from rewinddb.backup.vaults.planning.history_choice import history_at
-from rewinddb.backup.vaults.planning.recovery_target import (
-    RecoveryTarget,
-    describe_target,
-    plan_recovery,
-)
+from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, describe_target, plan_recovery
 from rewinddb.backup.vaults.planning.restorable import older_base, skipped_images
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.formatting import format_time

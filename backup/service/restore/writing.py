@@ -37,12 +37,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.provenance import revival_effect
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
-from rewinddb.model.table_definition import (
-    TableDefinition,
-    expiring_notice,
-    lifted_notice,
-    paused_notice,
-)
+from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
 from rewinddb.reql.context.data import CatalogChange, Data
 from rewinddb.reql.context.historical_permissions import HistoricalTable
 from rewinddb.reql.context.responses import Fibers

@@ -16,26 +16,14 @@ from rewinddb.backup.vaults.archiving.claiming import ClaimSite, win_claim
 from rewinddb.backup.vaults.archiving.lease import LeaseHeld
 from rewinddb.backup.vaults.archiving.writers import ServerJob, writing_to
 from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef, open_vault
-from rewinddb.backup.vaults.format.claims import (
-    Claim,
-    ClaimName,
-    NewestClaim,
-    list_claims,
-    newest_name,
-    read_claim,
-)
+from rewinddb.backup.vaults.format.claims import Claim, ClaimName, NewestClaim, list_claims, newest_name, read_claim
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.format.vault_contents import expired_index
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.inheritance.spreading import Obstacle, spread_claim
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive, Lineage, Relative
 from rewinddb.backup.vaults.planning.restorable import has_backup_since
-from rewinddb.backup.vaults.planning.successors import (
-    base_url,
-    nested_locations,
-    own_archive,
-    read_lineage,
-)
+from rewinddb.backup.vaults.planning.successors import base_url, nested_locations, own_archive, read_lineage
 from rewinddb.model.errors import RewindError
 from rewinddb.model.succession import Succession
 from rewinddb.server.jobs.messages import SimpleRequest

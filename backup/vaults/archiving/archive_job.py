@@ -38,12 +38,7 @@ from rewinddb.backup.vaults.archiving.lease import POLL_INTERVAL_S, LeaseHeld, W
 from rewinddb.backup.vaults.archiving.maintenance import Maintenance
 from rewinddb.backup.vaults.archiving.shipping import LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.archiving.writers import ServerJob
-from rewinddb.backup.vaults.format.access import (
-    VaultAccess,
-    VaultMissing,
-    file_fingerprints,
-    open_vault,
-)
+from rewinddb.backup.vaults.format.access import VaultAccess, VaultMissing, file_fingerprints, open_vault
 from rewinddb.backup.vaults.format.claims import reseal_claim
 from rewinddb.backup.vaults.format.key_filters import FILTERS
 from rewinddb.backup.vaults.format.vault import Vault, VaultUnavailable

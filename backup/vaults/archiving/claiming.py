@@ -48,11 +48,7 @@ class ClaimSite(NamedTuple):
 
 
 def win_claim(
-    sites: Sequence[ClaimSite],
-    family: str,
-    cluster_id: str,
-    above: int,
-    sleep: Callable[[float], object] = time.sleep,
+    sites: Sequence[ClaimSite], family: str, cluster_id: str, above: int, sleep: Callable[[float], object] = time.sleep
 ) -> int:
     """Writes a claim with one number into all vaults, and returns that number, which is greater than `above`.
 

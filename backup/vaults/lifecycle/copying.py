@@ -35,10 +35,7 @@ from rewinddb.backup.vaults.format.vault_contents import (
 )
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.lifecycle.tombstones import TOMBSTONES
-from rewinddb.backup.vaults.planning.restorable import (
-    Restorable,
-    survey,
-)
+from rewinddb.backup.vaults.planning.restorable import Restorable, survey
 from rewinddb.backup.vaults.planning.successors import parse_ancestry
 from rewinddb.model.errors import UnfitArchive
 

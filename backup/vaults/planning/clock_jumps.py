@@ -15,11 +15,7 @@ from typing import Final
 
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.manifest import SliceName
-from rewinddb.backup.vaults.format.plan import (
-    StopPoint,
-    ends_before_time,
-    is_unknown_at,
-)
+from rewinddb.backup.vaults.format.plan import StopPoint, ends_before_time, is_unknown_at
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges, outermost
 from rewinddb.backup.vaults.format.vault import NotInVault
 from rewinddb.backup.vaults.format.vault_contents import HistoryListing

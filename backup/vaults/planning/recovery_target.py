@@ -132,8 +132,7 @@ def parse_time_ms(text: str) -> int:
         time = _in_zone(time, zone_name)
     if time.tzinfo is None:
         raise BadSetting(
-            f"{text!r} has no time zone.",
-            f"Write {written}Z for UTC, {written}+01:00, or {written} Europe/Berlin.",
+            f"{text!r} has no time zone.", f"Write {written}Z for UTC, {written}+01:00, or {written} Europe/Berlin."
         )
     return (time - datetime(1970, 1, 1, tzinfo=UTC)) // timedelta(milliseconds=1)
 
