@@ -2,6 +2,7 @@
 
 import shutil
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -75,23 +76,15 @@ class BuiltBranch(NamedTuple):
     prepared: list[StatementReport]
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class BranchBuilder:
     """`in_thread` runs blocking calls, `pause` waits for a number of seconds, and `now_ms` is the log time."""
 
-    def __init__(
-        self,
-        *,
-        launcher: WorkerLauncher,
-        history: HistoryReader,
-        in_thread: Callable[..., Deferred[Any]],
-        pause: Callable[[float], Awaitable[None]],
-        now_ms: Callable[[], int],
-    ) -> None:
-        self._launcher = launcher
-        self._history = history
-        self._in_thread = in_thread
-        self._pause = pause
-        self._now_ms = now_ms
+    launcher: WorkerLauncher
+    history: HistoryReader
+    in_thread: Callable[..., Deferred[Any]]
+    pause: Callable[[float], Awaitable[None]]
+    now_ms: Callable[[], int]
 
     async def make(
         self,
@@ -110,23 +103,23 @@ class BranchBuilder:
             data.mkdir(mode=0o700, parents=True)
             rows = data / "rows"
             if request.at:
-                checkpoint = await self._history.run(RebuildAll(to=request.at, folder=rows), request.at, user=None)
+                checkpoint = await self.history.run(RebuildAll(to=request.at, folder=rows), request.at, user=None)
             else:
                 checkpoint = await self.link(source, rows)
             copied = None if request.source else Inheritance(log_index=checkpoint.log_index, is_past=bool(request.at))
             prepared = []
             if request.prepare:
                 job = PrepareBranch(
-                    folder=rows, prepare=request.prepare, accounts=accounts(), start=copied, now_ms=self._now_ms()
+                    folder=rows, prepare=request.prepare, accounts=accounts(), start=copied, now_ms=self.now_ms()
                 )
-                prepared, copied = await self._launcher.start(job).done, None
-            now_ms = self._now_ms()
-            await self._in_thread(initialize_branch, data, checkpoint.raft_term, accounts(), copied, now_ms)
-            start = await self._in_thread(create_first_checkpoint, rows, checkpoint.raft_term, now_ms)
+                prepared, copied = await self.launcher.start(job).done, None
+            now_ms = self.now_ms()
+            await self.in_thread(initialize_branch, data, checkpoint.raft_term, accounts(), copied, now_ms)
+            start = await self.in_thread(create_first_checkpoint, rows, checkpoint.raft_term, now_ms)
             may_be_masked = bool(request.prepare or (request.source and parent is None))
-            await self._in_thread(write_provenance, folder, new_provenance(start, checkpoint, parent, may_be_masked))
+            await self.in_thread(write_provenance, folder, new_provenance(start, checkpoint, parent, may_be_masked))
         except BaseException:
-            await self._in_thread(shutil.rmtree, folder)
+            await self.in_thread(shutil.rmtree, folder)
             raise
         return BuiltBranch(checkpoint, prepared)
 
@@ -136,6 +129,6 @@ class BranchBuilder:
             try:
                 return await source.link_rows(rows)
             except Overloaded:
-                await self._in_thread(remove_tree, rows)
-                await self._pause(RETRY_S)
+                await self.in_thread(remove_tree, rows)
+                await self.pause(RETRY_S)
         return await source.link_rows(rows)

@@ -13,7 +13,7 @@ it has been completely received and verified.
 
 import logging
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from hashlib import blake2b
 from typing import Final, Protocol
 
@@ -138,6 +138,7 @@ class _Transfer:
     sent: int = 0
 
 
+@dataclass(eq=False, repr=False)
 class SnapshotSender:
     """Sends snapshots to one member, one at a time. A newer request replaces the current one.
 
@@ -151,28 +152,18 @@ class SnapshotSender:
         later: Schedules a call after a delay.
     """
 
-    def __init__(
-        self,
-        contents: SnapshotStore,
-        write: Callable[[bytes], object],
-        report: Callable[[bool], None],
-        *,
-        chunk_bytes: int = CHUNK_BYTES,
-        timeout_s: float = 60.0,
-        wait_s: Callable[[], float] = float,
-        sent: Callable[[int], object] = float,
-        later: Callable[[float, Callable[[], None]], object] | None = None,
-        on_rejected: Callable[[str], object] = str,
-    ) -> None:
-        self._contents = contents
-        self._write = write
-        self._report = report
-        self._chunk_bytes = chunk_bytes
-        self._timeout_s = timeout_s
-        self._wait_s = wait_s
-        self._sent = sent
-        self._later = later
-        self._on_rejected = on_rejected
+    contents: SnapshotStore
+    write: Callable[[bytes], object]
+    report: Callable[[bool], None]
+    _: KW_ONLY
+    chunk_bytes: int = CHUNK_BYTES
+    timeout_s: float = 60.0
+    wait_s: Callable[[], float] = float
+    sent: Callable[[int], object] = float
+    later: Callable[[float, Callable[[], None]], object] | None = None
+    on_rejected: Callable[[str], object] = str
+
+    def __post_init__(self) -> None:
         self._is_paused = False
         self._current: _Transfer | None = None
         self._is_linked = False
@@ -188,10 +179,10 @@ class SnapshotSender:
         self._end(delivered=False)
         assert message.snapshot is not None
         try:
-            source = self._contents.open(message.snapshot)
+            source = self.contents.open(message.snapshot)
         except (RewindError, OSError) as error:
             _log.warning("a snapshot for member %x cannot be read: %s", message.to, error)
-            self._report(False)  # noqa: FBT003
+            self.report(False)  # noqa: FBT003
             return
         self._current = _Transfer(transfer_id_of(message.snapshot), message, source)
         self._last_received_s = now_s
@@ -201,7 +192,7 @@ class SnapshotSender:
     def _offer(self) -> None:
         assert self._current is not None
         self._current.sent = self._current.acked = 0  # the receiver may have lost what it acknowledged
-        self._write(
+        self.write(
             encode_transfer_message(
                 SnapshotOffer(self._current.transfer_id, self._current.message, self._current.source.size)
             )
@@ -230,7 +221,7 @@ class SnapshotSender:
         transfer = self._current
         if transfer is not None and self._is_linked and transfer.sent == transfer.source.size:
             self._last_received_s = now_s
-        elif transfer is not None and now_s - self._last_received_s > self._timeout_s:
+        elif transfer is not None and now_s - self._last_received_s > self.timeout_s:
             self._end(delivered=False)
 
     def on_reply(self, part: TransferMessage, now_s: float) -> None:
@@ -254,7 +245,7 @@ class SnapshotSender:
         elif isinstance(part, SnapshotFailed):
             _log.warning("member %x rejected a snapshot: %s", transfer.message.to, part.reason[:500])
             self._end(delivered=False)
-            self._on_rejected(part.reason)
+            self.on_rejected(part.reason)
         else:
             self._end(delivered=True)
 
@@ -262,25 +253,25 @@ class SnapshotSender:
         transfer = self._current
         if transfer is None or not self._is_linked or self._is_paused:
             return
-        size, window = transfer.source.size, WINDOW_CHUNKS * self._chunk_bytes
+        size, window = transfer.source.size, WINDOW_CHUNKS * self.chunk_bytes
         while transfer.sent < size and transfer.sent < transfer.acked + window:
-            wait_s = self._wait_s()
-            if wait_s > 0 and self._later is not None:
+            wait_s = self.wait_s()
+            if wait_s > 0 and self.later is not None:
                 self._is_paused = True
-                self._later(wait_s, self._resume)
+                self.later(wait_s, self._resume)
                 return
             try:
-                data = transfer.source.read(transfer.sent, min(self._chunk_bytes, size - transfer.sent))
+                data = transfer.source.read(transfer.sent, min(self.chunk_bytes, size - transfer.sent))
             except OSError as error:
                 _log.warning("a snapshot for member %x cannot be read: %s", transfer.message.to, error)
-                self._on_rejected(str(error))
+                self.on_rejected(str(error))
                 data = b""
             if not data:
                 self._end(delivered=False)
                 return
-            self._write(encode_transfer_message(SnapshotChunk(transfer.transfer_id, transfer.sent, data)))
+            self.write(encode_transfer_message(SnapshotChunk(transfer.transfer_id, transfer.sent, data)))
             transfer.sent += len(data)
-            self._sent(len(data))
+            self.sent(len(data))
 
     def _resume(self) -> None:
         self._is_paused = False
@@ -291,23 +282,19 @@ class SnapshotSender:
         if transfer is not None:
             transfer.source.close()
             if transfer.message.context != REFILL_CONTEXT:
-                self._report(delivered)
+                self.report(delivered)
 
 
+@dataclass(eq=False, repr=False)
 class SnapshotReceiver:
     """Receives snapshots from one member. `deliver` passes the SNAPSHOT message to the core once it is complete."""
 
-    def __init__(
-        self,
-        contents: SnapshotStore,
-        write: Callable[[bytes], object],
-        deliver: Callable[[Message], None],
-        max_bytes: int,
-    ) -> None:
-        self._contents = contents
-        self._write = write
-        self._deliver = deliver
-        self._max_bytes = max_bytes
+    contents: SnapshotStore
+    write: Callable[[bytes], object]
+    deliver: Callable[[Message], None]
+    max_bytes: int
+
+    def __post_init__(self) -> None:
         self._offer: SnapshotOffer | None = None
         self._sink: SnapshotSink | None = None
 
@@ -323,14 +310,14 @@ class SnapshotReceiver:
         if offer.message.kind is not Kind.SNAPSHOT or snapshot is None or offer.transfer_id != transfer_id_of(snapshot):
             raise LinkBroken("A peer offered a snapshot with a wrong transfer ID.")
         self.close()
-        if offer.size > self._max_bytes:
-            reason = f"it has {offer.size} bytes; the limit is {self._max_bytes}"
-            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, reason)))
+        if offer.size > self.max_bytes:
+            reason = f"it has {offer.size} bytes; the limit is {self.max_bytes}"
+            self.write(encode_transfer_message(SnapshotFailed(offer.transfer_id, reason)))
             return
         try:
-            sink = self._contents.create_sink(snapshot, offer.size)
+            sink = self.contents.create_sink(snapshot, offer.size)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
+            self.write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
             return
         self._offer, self._sink = offer, sink
         self._resume(offer, sink)
@@ -344,23 +331,23 @@ class SnapshotReceiver:
         try:
             sink.write(chunk.data)
         except (RewindError, OSError) as error:
-            self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
+            self.write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
             self.close()
             return
         self._resume(offer, sink)
 
     def _resume(self, offer: SnapshotOffer, sink: SnapshotSink) -> None:
-        self._write(encode_transfer_message(SnapshotAck(offer.transfer_id, sink.offset)))
+        self.write(encode_transfer_message(SnapshotAck(offer.transfer_id, sink.offset)))
         if sink.offset < offer.size:
             return
         self._sink = None
 
         def done(error: Exception | None) -> None:
             if error is None:
-                self._deliver(offer.message)
-                self._write(encode_transfer_message(SnapshotDone(offer.transfer_id)))
+                self.deliver(offer.message)
+                self.write(encode_transfer_message(SnapshotDone(offer.transfer_id)))
             else:
-                self._write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
+                self.write(encode_transfer_message(SnapshotFailed(offer.transfer_id, str(error))))
 
         sink.finish(done)
 

@@ -6,6 +6,7 @@ To the restore planner, the standby is a base state at its position.
 import sys
 from collections import deque
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Final
@@ -36,6 +37,7 @@ DELAY_STEPS: Final = 100  # a delayed standby advances in steps, because each on
 MAX_STEP_S: Final = 20.0
 
 
+@dataclass(eq=False, repr=False)
 class Follower:
     """The methods raise RewindError or OSError, and may then be called again.
 
@@ -43,21 +45,14 @@ class Follower:
         is_restoring: a base backup is being loaded.
     """
 
-    def __init__(
-        self,
-        watch: VaultWatch,
-        rows: ReplayedRows,
-        delay_ms: int,
-        say: Callable[[str], None],
-        seconds: MonotonicClock,
-        now_s: WallClock,
-    ) -> None:
-        self._watch = watch
-        self._rows = rows
-        self._delay_ms = delay_ms
-        self._say = say
-        self._seconds = seconds
-        self._now_s = now_s
+    watch: VaultWatch
+    rows: ReplayedRows
+    delay_ms: int
+    say: Callable[[str], None]
+    seconds: MonotonicClock
+    now_s: WallClock
+
+    def __post_init__(self) -> None:
         self._step_due_s = -inf
         self._sightings: deque[tuple[float, int]] = deque()  # (when, the last entry in the vault)
         self._overdue_index = self._searched_index = 0
@@ -67,49 +62,49 @@ class Follower:
     @property
     def current_ms(self) -> int:
         """The time up to which the rows are known to equal the cluster's."""
-        position = self._rows.position
+        position = self.rows.position
         if position is None:
             return 0
-        idle_ms = [mark.time_ms for mark in self._watch.marks if mark.index == position.log_index]
+        idle_ms = [mark.time_ms for mark in self.watch.marks if mark.index == position.log_index]
         time_ms = max([position.time_ms, *idle_ms, self._idle[1] if self._idle[0] == position else 0])
-        return min(time_ms, int(1000 * (self._now_s() - self._watch.quiet_s)))  # the cluster's clock may be ahead
+        return min(time_ms, int(1000 * (self.now_s() - self.watch.quiet_s)))  # the cluster's clock may be ahead
 
     def advance(self, until: int | None = None) -> bool:
         """Polls the vault and does a round of work. Returns whether more is due.
 
         With `until`, it ignores the delay and works toward that entry.
         """
-        watch, position = self._watch, self._rows.position
+        watch, position = self.watch, self.rows.position
         watch.poll(position, is_routine=until is None)
         if position is None or (part := watch.part) is None:
             self._restore(until)
             return True
         if position.purge_index > position.clean_index:
-            self._say("The cluster has purged erased rows, so the standby replaces its files")
+            self.say("The cluster has purged erased rows, so the standby replaces its files")
             self._restore(until, is_purge=True)
             return True
-        if self._rows.damage is not None:
+        if self.rows.damage is not None:
             self._repair(position, until)
             return True
         goal = min(part.last_index or sys.maxsize, until or watch.last_index or 0)
         last = min(watch.log.ranges.reach(position.log_index), max(goal, position.log_index))
-        is_delayed = until is None and self._delay_ms > 0
+        is_delayed = until is None and self.delay_ms > 0
         if last == position.log_index < goal:
             self._apply_erasures(position.log_index)
             self._bridge_gap(position, until)
             return True
         self._apply_erasures(position.log_index if is_delayed else last)
         has_more = self._replay_delayed(last) if is_delayed else self._replay(last, until)
-        self._rows.save_if_due()
+        self.rows.save_if_due()
         is_at_fork = self._position.log_index == part.last_index != until
         return has_more or is_at_fork or self._position.purge_index > self._position.clean_index
 
     def resolve(self, target: RecoveryTarget) -> int | None:
         """Returns the log index of a target, or None if the standby has passed it."""
-        position, history = self._rows.position, self._history(target)
+        position, history = self.rows.position, self._history(target)
         contents, log = history.contents, history.log
         stop, images = resolve_stop(contents, target, log), _usable(contents)
-        if position is not None and self._watch.part is not None:
+        if position is not None and self.watch.part is not None:
             if stop.index is not None and stop.index < position.log_index:
                 return None
             if stop.time_ms is not None and stop.time_ms < position.time_ms:
@@ -126,33 +121,33 @@ class Follower:
 
     @property
     def _position(self) -> Position:
-        assert self._rows.position is not None
-        return self._rows.position
+        assert self.rows.position is not None
+        return self.rows.position
 
     @property
     def _enters_successor(self) -> bool:
-        part = self._watch.part
+        part = self.watch.part
         return part is not None and part.archive.cluster_id != self._position.cluster_id
 
     def _apply_erasures(self, reached_index: int) -> None:
         """Those up to `reached_index` are left to their own entries, which need no scan of the tables."""
-        erased, position = self._watch.erased, self._position
+        erased, position = self.watch.erased, self._position
         if self._enters_successor:  # a predecessor's later erasures are not in its successor's list
             position = replace(position, erased_index=min(position.erased_index, position.log_index))
         if position.erased_index > max(erased.last_index, position.log_index):
-            raise UnfitArchive(f"The erasure list in {self._watch.vault.url} is incomplete.", "Its server repairs it.")
+            raise UnfitArchive(f"The erasure list in {self.watch.vault.url} is incomplete.", "Its server repairs it.")
         if erased.last_index > max(position.erased_index, reached_index):
-            self._rows.erase(erased, self._watch.current.cluster_id)
+            self.rows.erase(erased, self.watch.current.cluster_id)
 
     def _replay_delayed(self, last: int) -> bool:
         """An entry is due by its timestamp, or once it has been in the vault for the delay: its clock may be wrong."""
-        now_s, delay_s, due_ms = self._seconds(), self._delay_ms / 1000, self._due_ms()
+        now_s, delay_s, due_ms = self.seconds(), self.delay_ms / 1000, self._due_ms()
         if now_s < self._step_due_s:
             return False
         self._sightings.append((now_s, last))
         while self._sightings[0][0] <= now_s - delay_s:
             self._overdue_index = self._sightings.popleft()[1]
-        steps = self._watch.log.steps(self._position.log_index + 1, last)
+        steps = self.watch.log.steps(self._position.log_index + 1, last)
         last_due = max((step.last_index for step in steps if step.segment.first_ms <= due_ms), default=0)
         if self._replay(last_due, until_ms=due_ms) or self._replay(min(self._overdue_index, last)):
             return True
@@ -163,15 +158,15 @@ class Follower:
 
     def _replay(self, last: int, until: int | None = None, until_ms: int | None = None) -> bool:
         """Replays a round of the entries up to `last`. Returns whether more is due."""
-        log, first, end, size = self._watch.log, self._position.log_index + 1, 0, 0
+        log, first, end, size = self.watch.log, self._position.log_index + 1, 0, 0
         for step in log.steps(first, last):
             end, size = step.last_index, size + step.segment.stored_bytes
             if size >= ROUND_BYTES:
                 break
-        if not end or (part := self._watch.part) is None:
+        if not end or (part := self.watch.part) is None:
             return False
         try:
-            self._rows.replay(log.read(first, end, until_ms=until_ms), last, part.archive.cluster_id)
+            self.rows.replay(log.read(first, end, until_ms=until_ms), last, part.archive.cluster_id)
         except (UnfitArchive, NotInVault) as error:
             if isinstance(error, UnknownKey):
                 raise
@@ -181,9 +176,9 @@ class Follower:
         return end == self._position.log_index < (until or last)
 
     def _bridge_gap(self, position: Position, until: int | None) -> None:
-        self._watch.invalidate()
-        self._watch.poll(position)  # a listing can miss both a merged segment and its parts
-        if self._watch.part is not None and position.log_index + 1 not in self._watch.log.ranges:
+        self.watch.invalidate()
+        self.watch.poll(position)  # a listing can miss both a merged segment and its parts
+        if self.watch.part is not None and position.log_index + 1 not in self.watch.log.ranges:
             gap = LogGap(
                 f"The vault lacks the log after entry {position.log_index}.",
                 "The standby continues from the next base backup. Take one with `rewinddb backup`.",
@@ -199,10 +194,10 @@ class Follower:
         def attempt(retry: RetryPolicy) -> bool:
             return self._try_restore(until, None, is_purge=False, retry=retry, skipped=short)
 
-        if not RetryPolicy().run(attempt, lambda reason: self._say(f"Warning: {reason}")):
+        if not RetryPolicy().run(attempt, lambda reason: self.say(f"Warning: {reason}")):
             raise NoBaseImage(
-                f"The standby's storage is damaged ({self._rows.damage}), and no intact base backup in "
-                f"{self._watch.vault.url} leads to its entry {position.log_index}.",
+                f"The standby's storage is damaged ({self.rows.damage}), and no intact base backup in "
+                f"{self.watch.vault.url} leads to its entry {position.log_index}.",
                 "Take one with `rewinddb backup`. A promotion with --without-vault serves the rows that are readable.",
             )
 
@@ -212,9 +207,9 @@ class Follower:
         The rows of a delayed standby may be the last good copy, so only a purge replaces them by younger ones.
         """
         attempt = partial(self._try_restore, until, obstacle, is_purge)
-        if not RetryPolicy().run(attempt, lambda reason: self._say(f"Warning: {reason}")):
+        if not RetryPolicy().run(attempt, lambda reason: self.say(f"Warning: {reason}")):
             raise obstacle or NoBaseImage(
-                f"{self._watch.vault.url} holds no intact base backup of the whole server.",
+                f"{self.watch.vault.url} holds no intact base backup of the whole server.",
                 "Take one with `rewinddb backup`.",
             )
 
@@ -232,19 +227,19 @@ class Follower:
         usable = [one for one in _usable(history.contents.without(retry.without)) if one.image not in skipped]
         if not (images := [one for one in usable if after < one.log_index <= (until or inf)]):
             return False
-        due = [one for one in images if until or not self._delay_ms or one.time_ms <= self._due_ms()]
+        due = [one for one in images if until or not self.delay_ms or one.time_ms <= self._due_ms()]
         image = due[-1] if due else images[0]
-        is_younger = (position := self._rows.position) is not None and image.time_ms > position.time_ms
+        is_younger = (position := self.rows.position) is not None and image.time_ms > position.time_ms
         if not due and not is_purge and is_younger and not self._finds_purge(history):
-            cause = "Its storage is damaged." if self._rows.damage else "Another history is now the current one."
+            cause = "Its storage is damaged." if self.rows.damage else "Another history is now the current one."
             raise RewindError(
                 f"{obstacle.message if obstacle else cause} The standby keeps "
                 f"its rows until the base backup of {format_time(image.time_ms)} is as old as its delay.",
                 "Until then it can be promoted where it is.",
             )
-        self._say(
+        self.say(
             f"{f'{obstacle.message} ' if obstacle else ''}Restoring the base backup {image.image} of "
-            f"{format_time(image.time_ms)} from {self._watch.vault.url}: {format_size(image.restore_bytes)}"
+            f"{format_time(image.time_ms)} from {self.watch.vault.url}: {format_size(image.restore_bytes)}"
         )
         try:
             self._load(history, image)
@@ -272,22 +267,22 @@ class Follower:
         self._searched_index = 0
         self._overdue_index, self._step_due_s, self.is_restoring = 0, -inf, True
         try:
-            watch = self._watch
+            watch = self.watch
             erased_index, cluster_id = watch.erased.last_index, watch.current.cluster_id
-            self._rows.restore(source, erased_index, cluster_id, self._say, keeps_purge=watch.part is not None)
+            self.rows.restore(source, erased_index, cluster_id, self.say, keeps_purge=watch.part is not None)
         finally:
             self.is_restoring = False
 
     def _history(self, target: RecoveryTarget | None = None) -> History:
         """Opens the followed history without the erasures of successors: a failover test must not remove rows here."""
-        vault = self._watch.vault.at(self._watch.vault.url)
+        vault = self.watch.vault.at(self.watch.vault.url)
         vault.is_patient = target is None  # a restore waits for a busy store, but a promotion reports it
         return vault_history(
             vault, back_to=target, if_diverged=select_history, with_wrong_rows=True, with_later_erasures=False
         )
 
     def _due_ms(self) -> int:
-        return int(1000 * self._now_s()) - self._delay_ms
+        return int(1000 * self.now_s()) - self.delay_ms
 
 
 def _usable(contents: HistoryListing) -> list[BaseState]:

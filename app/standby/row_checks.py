@@ -5,6 +5,7 @@ A finding is left in `ReplayedRows.damage`, and the follower then restores the r
 
 import time
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from rewinddb.app.standby.files import StandbyFiles
@@ -21,29 +22,24 @@ PROMOTION_CHECK_S: Final = 0.8  # so that a switchover takes less than a second 
 MAX_CREDIT_S: Final = 1.0  # of its rate that a scrub may use at once, after a long round
 
 
+@dataclass(eq=False, repr=False)
 class RowChecks:
-    def __init__(
-        self,
-        files: StandbyFiles,
-        rows: ReplayedRows,
-        bytes_per_s: int,
-        *,
-        say: Callable[[str], None],
-        seconds: MonotonicClock,
-        sleep: Callable[[float], object],
-    ) -> None:
-        self._seconds = seconds
-        self._sleep = sleep
+    files: StandbyFiles
+    rows: ReplayedRows
+    bytes_per_s: int
+    _: KW_ONLY
+    say: Callable[[str], None]
+    seconds: MonotonicClock
+    sleep: Callable[[float], object]
+
+    def __post_init__(self) -> None:
         self._has_waited = False  # for an I/O error, since the last `finish_for_promotion`
-        self._files = files
-        self._rows = rows
-        self._say = say
-        self.schedule = ScrubSchedule(files.path, bytes_per_s, monotonic_seconds)
+        self.schedule = ScrubSchedule(self.files.path, self.bytes_per_s, monotonic_seconds)
         self._check: Check | None = None
         self._read_errors = ReadErrors(monotonic_seconds)
         self._is_for_promotion = False
         self._next_step_s = self._saved_s = self._promotion_s = 0.0
-        rows.on_replaced = self._restart
+        self.rows.on_replaced = self._restart
 
     def scrub(self) -> None:
         """Takes the steps that are due."""
@@ -58,7 +54,7 @@ class RowChecks:
             while self._check is not None and self._next_step_s <= now_s:
                 self._next_step_s += self._step(self._check)
         except (RewindError, OSError) as error:
-            self._say(f"Warning: The scrub was not completed: {error}")
+            self.say(f"Warning: The scrub was not completed: {error}")
         if self._check is not None and now_s - self._saved_s >= REPORT_INTERVAL_S:
             self._saved_s = now_s
             schedule.reached(self._check.position)
@@ -92,7 +88,7 @@ class RowChecks:
         try:
             return self._report(Check(replace(request, only_files=(error.file,) if error.file else None)).finish())
         except (RewindError, OSError) as failure:
-            self._say(f"Warning: Suspected damage could not be checked: {failure}")
+            self.say(f"Warning: Suspected damage could not be checked: {failure}")
             return False
 
     def close(self) -> None:
@@ -105,8 +101,8 @@ class RowChecks:
         self.schedule.restart()
 
     def _request(self) -> CheckStorage | None:
-        files, saved = self._files, self._files.checkpoint.read()
-        if saved is None or self._rows.position is None or self._rows.damage is not None:
+        files, saved = self.files, self.files.checkpoint.read()
+        if saved is None or self.rows.position is None or self.rows.damage is not None:
             return None
         log_index = saved.position.log_index
         checkpoints = ((files.path / saved.directory, log_index),)
@@ -124,24 +120,24 @@ class RowChecks:
 
     def _report(self, result: CheckResult) -> bool:
         """Records a finding, and returns whether there is one. After an I/O error, only a promotion waits to know."""
-        if self._is_for_promotion or self._files.promotion.read() is not None:
+        if self._is_for_promotion or self.files.promotion.read() is not None:
             result = self._outlast_read_errors(result)
         elif unconfirmed := self._read_errors.take_unconfirmed(result):
             raise Unconfirmed(unconfirmed[0])
-        saved = self._files.checkpoint.read()  # an earlier one was deleted on purpose
+        saved = self.files.checkpoint.read()  # an earlier one was deleted on purpose
         current = (one for one in result.history if saved and saved.directory in one.path.parts)
         if damage := result.rows or next(current, None):
-            self._rows.damage = damage.as_finding(self._files.data_dir)
-            self._say(f"Warning: The standby's storage is damaged ({self._rows.damage})")
+            self.rows.damage = damage.as_finding(self.files.data_dir)
+            self.say(f"Warning: The standby's storage is damaged ({self.rows.damage})")
         return damage is not None
 
     def _outlast_read_errors(self, result: CheckResult) -> CheckResult:
         """Reads the files with I/O errors again, until they are readable or count as damaged. Blocks."""
-        errors = ReadErrors(self._seconds)
+        errors = ReadErrors(self.seconds)
         while (failed := errors.take_unconfirmed(result)) and (request := self._request()):
             if not self._has_waited:
-                self._say(f"Warning: The promotion waits for the disk. {Unconfirmed(failed[0])}")
+                self.say(f"Warning: The promotion waits for the disk. {Unconfirmed(failed[0])}")
             self._has_waited = True
-            self._sleep(RETRY_S)
+            self.sleep(RETRY_S)
             result = Check(replace(request, only_files=tuple(one.path.name for one in failed))).finish()
         return result

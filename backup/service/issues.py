@@ -5,6 +5,7 @@ Issues are derived from the current state rather than toggled by events, which c
 
 import shlex
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
@@ -25,6 +26,7 @@ FOREIGN_VAULT_ISSUE_MS: Final = 3_600_000
 UNATTENDED_TASKS: Final = ("sync", "consolidate", "synthesise")  # their failure is an issue if a schedule started them
 
 
+@dataclass(eq=False, repr=False)
 class BackupIssues:
     """Computes the current backup issues.
 
@@ -34,31 +36,24 @@ class BackupIssues:
         access_errors: see `BackupPeers.access_errors`.
     """
 
-    def __init__(
-        self,
-        documents: SystemDocuments,
-        archiver: Archiver,
-        inventory: VaultInventory,
-        *,
-        max_gap_s: float,
-        max_age_s: float,
-        access_errors: Callable[[str], Mapping[str, str | None]],
-    ) -> None:
-        self._documents = documents
-        self._archiver = archiver
-        self._inventory = inventory
-        self._max_gap_s = max_gap_s
-        self._max_age_s = max_age_s
-        self._access_errors = access_errors
+    documents: SystemDocuments
+    archiver: Archiver
+    inventory: VaultInventory
+    _: KW_ONLY
+    max_gap_s: float
+    max_age_s: float
+    access_errors: Callable[[str], Mapping[str, str | None]]
+
+    def __post_init__(self) -> None:
         self._foreign: tuple[int, Issue] | None = None  # (expiry time, issue)
 
     def issues(self) -> list[Issue]:
         """Returns the current issues; none unless this server leads."""
-        if not self._documents.is_leader():
+        if not self.documents.is_leader():
             return []
-        statuses = [status for status in self._archiver.statuses.values() if not status.is_stopped]
+        statuses = [status for status in self.archiver.statuses.values() if not status.is_stopped]
         found = [issue for status in statuses for issue in self._vault_issues(status)]
-        if not succession_of(self._documents.catalog(), self._archiver.cluster_id).is_current:  # it takes no backups
+        if not succession_of(self.documents.catalog(), self.archiver.cluster_id).is_current:  # it takes no backups
             return found
         return [*found, *self._age_issues(), *self._job_issues(), *self._foreign_vault_issues()]
 
@@ -67,7 +62,7 @@ class BackupIssues:
 
         If this cluster has no other vault, it has probably lost its disks, and that vault has its data.
         """
-        status = self._archiver.statuses.get(vault_id)
+        status = self.archiver.statuses.get(vault_id)
         if status is None or status.document.claimed or not (owner := parse_other_owner(status.error)):
             return
         url = status.document.url
@@ -77,27 +72,27 @@ class BackupIssues:
             f"--bootstrap-vault {url}. Otherwise add another vault."
         )
         issue = Issue.critical("backup_vault_of_other_cluster", "", text, {"url": url, "cluster_id": owner})
-        self._foreign = (self._documents.now_ms() + FOREIGN_VAULT_ISSUE_MS, issue)
+        self._foreign = (self.documents.now_ms() + FOREIGN_VAULT_ISSUE_MS, issue)
 
     def _foreign_vault_issues(self) -> list[Issue]:
-        has_vault = any(vault.claimed for vault in self._documents.all(VAULTS).values())
-        if self._foreign is not None and (has_vault or self._documents.now_ms() > self._foreign[0]):
+        has_vault = any(vault.claimed for vault in self.documents.all(VAULTS).values())
+        if self._foreign is not None and (has_vault or self.documents.now_ms() > self._foreign[0]):
             self._foreign = None
         return [] if self._foreign is None else [self._foreign[1]]
 
     def _vault_issues(self, status: ArchiveStatus) -> Iterator[Issue]:
-        vault = self._documents.get(VAULTS, status.document.id) or status.document  # which lags by up to a second
-        name, gap_s = status.name, self._archiver.gap_s(status)
+        vault = self.documents.get(VAULTS, status.document.id) or status.document  # which lags by up to a second
+        name, gap_s = status.name, self.archiver.gap_s(status)
         info = {"vault": name, "url": vault.url, "gap": round(gap_s, 1), "error": status.error or None}
         if status.state in (UNAVAILABLE, REFUSED):
             text = f"The log cannot be archived to vault {name}: {status.error}"
             yield Issue.critical("backup_vault_unavailable", name, text, info)
-        elif vault.pause and self._inventory.is_missing(vault):
+        elif vault.pause and self.inventory.is_missing(vault):
             text = f"The paused vault {name} is not at {vault.url}. Check that its volume is mounted."
             yield Issue.critical("backup_vault_unavailable", name, text, info)
         else:
             yield from list(self._loss_issues(vault)) or self._promise_issues(vault)
-            if gap_s > self._max_gap_s:
+            if gap_s > self.max_gap_s:
                 yield Issue.critical("backup_gap", name, _describe_gap(status, gap_s), info)
             yield from self._member_issues(vault)
         if vault.place_problem:
@@ -122,7 +117,7 @@ class BackupIssues:
 
     def _retention_issues(self, status: ArchiveStatus, info: Row) -> Iterator[Issue]:
         """Reports log that was released before a vault had it, and warns well before that happens."""
-        name, retained, limit = status.name, self._archiver.retained_bytes(status), self._archiver.log_limit()
+        name, retained, limit = status.name, self.archiver.retained_bytes(status), self.archiver.log_limit()
         if status.document.missing:
             first, last = status.document.missing
             text = (
@@ -142,7 +137,7 @@ class BackupIssues:
 
     def _member_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue for each member that could not use the vault if it became the leader."""
-        for server, error in self._access_errors(vault.id).items():
+        for server, error in self.access_errors(vault.id).items():
             if error:
                 text = (
                     f"Server {server} cannot write to vault {vault.name}: {error} While {server} is the leader, the "
@@ -155,10 +150,10 @@ class BackupIssues:
     def _loss_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault has lost its backups or part of its log."""
         name, info = vault.name, {"vault": vault.name, "url": vault.url}
-        if self._inventory.has_lost_all(vault):
+        if self.inventory.has_lost_all(vault):
             text = f"Vault {name} has lost all its whole-server backups, and cannot be restored until it has a new one."
             yield Issue.critical("backup_lost", name, text, info)
-        elif (restorable := self._inventory.restorable_until(vault)) is not None:
+        elif (restorable := self.inventory.restorable_until(vault)) is not None:
             text = (
                 f"Vault {name} has lost part of the log after entry {restorable}, so later points in time cannot "
                 "be restored from it until it has a new base backup."
@@ -167,31 +162,31 @@ class BackupIssues:
 
     def _promise_issues(self, vault: VaultDocument) -> Iterator[Issue]:
         """Yields an issue if the vault restores the latest state, but not all that its policy and holds cover."""
-        if losses := self._inventory.losses(vault):
+        if losses := self.inventory.losses(vault):
             images = [one.image for one in losses if one.image]
             more = f" (and {len(losses) - 1} more)" if losses[1:] else ""
             text = (
                 f"Vault {vault.name} has lost history that it should keep: {losses[0].description}{more}. Check for "
                 "lifecycle rules and cleanup jobs. `rewinddb vault sync` copies what another vault still has."
             )
-            if gone := [one.image for one in self._inventory.vanished(vault) if one.image in images and not one.held]:
+            if gone := [one.image for one in self.inventory.vanished(vault) if one.image in images and not one.held]:
                 command = shlex.join(["rewinddb", "expire", "--vault", vault.name, "--image", gone[0]])
                 text += f" To accept the loss of a backup, run `{command}`."
             info = {"vault": vault.name, "url": vault.url, "images": images}
             yield Issue("backup_lost", vault.name, bool(images), text, info)
 
     def _age_issues(self) -> Iterator[Issue]:
-        vaults = self._documents.all(VAULTS).values()
-        if not self._max_age_s or not vaults:
+        vaults = self.documents.all(VAULTS).values()
+        if not self.max_age_s or not vaults:
             return
-        age_s = self._inventory.age_s()
+        age_s = self.inventory.age_s()
         if age_s is None:
-            inventory = self._inventory  # a vault that is missing or has lost its backups has its own issue
+            inventory = self.inventory  # a vault that is missing or has lost its backups has its own issue
             if not any(inventory.is_missing(vault) or inventory.has_lost_all(vault) for vault in vaults):
                 text = "There are vaults, but none is known to hold a backup of the whole server."
                 yield Issue.warning("backup_too_old", "all", text, {"age": None})
             return
-        if age_s > self._max_age_s:
+        if age_s > self.max_age_s:
             text = f"The newest backup of the whole server is {format_duration(age_s)} old."
             yield Issue.critical("backup_too_old", "all", text, {"age": round(age_s)})
         for vault in vaults:
@@ -200,12 +195,12 @@ class BackupIssues:
                 yield Issue.warning("backup_too_old", f"vault {vault.name}", text, {"age": None, "vault": vault.name})
 
     def _awaits_first_backup(self, vault: VaultDocument) -> bool:
-        inventory = self._inventory
+        inventory = self.inventory
         has_own_issue = inventory.is_missing(vault) or inventory.has_lost_all(vault)
         return not vault.pause and not has_own_issue and inventory.newest_s(vault) is None
 
     def _job_issues(self) -> Iterator[Issue]:
-        now_ms, seen = self._documents.now_ms(), set()
+        now_ms, seen = self.documents.now_ms(), set()
         for vault, task in self._failed_tasks():
             kind, about = task.task, {"task": task.id, "vaults": task.vaults, "error": task.error}
             if kind in ("verify", "drill") and kind not in seen:
@@ -222,15 +217,15 @@ class BackupIssues:
                 text = f"The last {kind} of schedule {task.schedule} failed: {task.error}"
                 info = {**about, "vault": vault.name, "schedule": task.schedule}
                 yield Issue.warning("backup_task_failed", f"{task.schedule} {vault.name}", text, info)
-        backup = last_finished(self._documents.all(BACKUPS).values(), now_ms)
+        backup = last_finished(self.documents.all(BACKUPS).values(), now_ms)
         if backup is not None and backup.state == FAILED:
             info = {"backup": backup.id, "name": backup.name, "error": backup.error}
             yield Issue.critical("backup_failed", "backup", f"The last backup failed: {backup.error}", info)
 
     def _failed_tasks(self) -> Iterator[tuple[VaultDocument, TaskJob]]:
         """Yields the last task of each kind at each vault's current location, if it failed there."""
-        now_ms, tasks = self._documents.now_ms(), self._documents.all(TASKS).values()
-        for vault in self._documents.all(VAULTS).values():
+        now_ms, tasks = self.documents.now_ms(), self.documents.all(TASKS).values()
+        for vault in self.documents.all(VAULTS).values():
             by_kind: dict[tuple[str, str | None], list[TaskJob]] = {}
             for task in tasks_of(vault, tasks):
                 by_kind.setdefault((task.task, task.to), []).append(task)
@@ -239,7 +234,7 @@ class BackupIssues:
                     yield vault, last
 
     def _is_scheduled(self, task: TaskJob) -> bool:
-        return any(one.name == task.schedule and one.enabled for one in self._documents.all(SCHEDULES).values())
+        return any(one.name == task.schedule and one.enabled for one in self.documents.all(SCHEDULES).values())
 
 
 def _describe_gap(status: ArchiveStatus, gap_s: float) -> str:

@@ -6,6 +6,7 @@ no room (`kept_space`).
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 import msgspec
@@ -54,33 +55,30 @@ class Keeping(msgspec.Struct, frozen=True):
     releases: Sequence[Release] = ()
 
 
+@dataclass(eq=False, repr=False)
 class KeptTables:
     """Call `tick` once per second. `needs_snapshot` returns whether this member has no room for a snapshot."""
 
-    def __init__(
-        self,
-        server: ServerContext,
-        disk: Disk,
-        checkpoints: CheckpointManager,
-        obstacles: Sequence[Obstacle],
-        needs_snapshot: Callable[[], bool],
-    ) -> None:
-        self._server = server
-        self._disk = disk
-        self._checkpoints = checkpoints
-        self._obstacles = obstacles
-        self._needs_snapshot = needs_snapshot
-        self._space = KeptSpace(server.machine, disk, checkpoints, lambda: server.cluster.is_out_of_space())
+    server: ServerContext
+    disk: Disk
+    checkpoints: CheckpointManager
+    obstacles: Sequence[Obstacle]
+    needs_snapshot: Callable[[], bool]
+
+    def __post_init__(self) -> None:
+        self._space = KeptSpace(
+            self.server.machine, self.disk, self.checkpoints, lambda: self.server.cluster.is_out_of_space()
+        )
         self._releasing = document_update_task("the release of dropped tables")
         self._released_ms = 0
-        server.shared_status.publish(SUBJECT, self._own_keeping)
-        server.replica.keep_dropped_tables = self._keep_dropped
+        self.server.shared_status.publish(SUBJECT, self._own_keeping)
+        self.server.replica.keep_dropped_tables = self._keep_dropped
 
     # -- dropping
 
     def _keep_dropped(self, effects: list[Effect], maybe_yield: MaybeYield) -> list[Effect]:
         """Turns the drops of large tables into `KeepTable`. The result must become the next entry."""
-        server, catalog = self._server, self._server.machine.catalog
+        server, catalog = self.server, self.server.machine.catalog
         if catalog.kept:
             # A backup's directories are named by UUID, so two stored tables must never share one.
             uuids = {made.uuid for made in CreateTable.among(effects) if not ReviveTable.includes(made)}
@@ -114,7 +112,7 @@ class KeptTables:
 
     def _size_if_large(self, table: Table) -> int:
         """Estimates the bytes of a table's rows. Returns 0 for a table that is not worth keeping."""
-        machine = self._server.machine
+        machine = self.server.machine
         rows = machine.store.count(table.table_id)
         if rows < min(MIN_ROWS, MIN_SAMPLED_ROWS) or is_scratch(machine.catalog.databases_by_uuid[table.database]):
             return 0
@@ -124,17 +122,17 @@ class KeptTables:
     # -- the conditions
 
     def _own_keeping(self) -> Keeping:
-        if not (period_ms := self._checkpoints.protection_ms):
+        if not (period_ms := self.checkpoints.protection_ms):
             return Keeping(0, KEEPS_NO_HISTORY)
-        if self._checkpoints.is_frozen:
+        if self.checkpoints.is_frozen:
             return Keeping(0, "is damaged")
-        needs_snapshot = self._needs_snapshot()
-        is_short = needs_snapshot or self._disk.is_nearly_full or self._server.cluster.is_out_of_space()
+        needs_snapshot = self.needs_snapshot()
+        is_short = needs_snapshot or self.disk.is_nearly_full or self.server.cluster.is_out_of_space()
         return Keeping(period_ms, "", is_short, needs_snapshot, self._space.releases)
 
     def _members(self) -> dict[str, Keeping]:
         """By name. A member that is down has the rows on its disk either way, so only its document can object."""
-        cluster, shared = self._server.cluster, self._server.shared_status
+        cluster, shared = self.server.cluster, self.server.shared_status
         members = {cluster.name: self._own_keeping()}
         for member in cluster.members.values():
             if member.member_id == cluster.member_id:
@@ -147,22 +145,22 @@ class KeptTables:
 
     def _obstacle(self, catalog: Catalog, members: Mapping[str, Keeping]) -> str:
         """Returns why the cluster can keep no table at all, or ""."""
-        reasons = [obstacle(catalog) for obstacle in self._obstacles]
+        reasons = [obstacle(catalog) for obstacle in self.obstacles]
         reasons += [f"{name} {keeping.reason}" for name, keeping in members.items() if not keeping.period_ms]
         return next(filter(None, reasons), "")
 
     # -- releasing
 
     def tick(self) -> None:
-        documents = self._server.documents
+        documents = self.server.documents
         catalog = documents.catalog()
-        self._space.tick(self._server.cluster.name, self._server.log_time.retention_ms())
+        self._space.tick(self.server.cluster.name, self.server.log_time.retention_ms())
         if documents.is_leader() and catalog.kept and self._due(catalog):
             self._releasing.start(self._release)
 
     def _due(self, catalog: Catalog) -> dict[int, str]:
         """Returns the tables to release now, with the reason."""
-        members, now_ms = self._members(), self._server.log_time.retention_ms()
+        members, now_ms = self._members(), self.server.log_time.retention_ms()
         if reason := self._obstacle(catalog, members):
             return dict.fromkeys(catalog.kept, reason)
         period_ms, due = min(keeping.period_ms for keeping in members.values()), dict[int, str]()
@@ -175,7 +173,7 @@ class KeptTables:
         return due | dict.fromkeys(expired, "the time for which they are kept has passed")
 
     def _may_release(self, catalog: Catalog, request: Release) -> bool:
-        kept, node = catalog.kept.get(request.table_id), self._server.node
+        kept, node = catalog.kept.get(request.table_id), self.server.node
         if kept is None or kept.log_index != request.log_index:
             return False
         may_get_finding = node.applied_index <= kept.log_index < node.last_index  # as on a slow disk
@@ -190,8 +188,8 @@ class KeptTables:
             released.extend((catalog.kept[table_id], reason) for table_id, reason in due.items())
             return release_effects(catalog, due)
 
-        await self._server.documents.change(make_effects)
-        self._released_ms = self._server.log_time.retention_ms()
+        await self.server.documents.change(make_effects)
+        self._released_ms = self.server.log_time.retention_ms()
         for kept, reason in released:
             log.info(
                 "deleting the rows of the dropped table %s (%s): %s", kept.name, format_size(kept.row_bytes), reason

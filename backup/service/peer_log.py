@@ -6,6 +6,7 @@ applied entries are served, so all members return the same ones.
 
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from itertools import count
 from typing import Final
 
@@ -27,44 +28,39 @@ FETCH_TIMEOUT_S: Final = 30.0  # for members that are down, or of a release that
 POLL_S: Final = 0.02
 
 
+@dataclass(eq=False, repr=False)
 class PeerLog:
     """Both sides of the exchange. `last_index` returns the last entry that is applied and synced here."""
 
-    def __init__(
-        self,
-        cluster: Cluster,
-        store: LogStore,
-        last_index: Callable[[], int],
-        sleeper: Sleeper,
-        seconds: MonotonicClock,
-    ) -> None:
-        self._cluster = cluster
-        self._store = store
-        self._last_index = last_index
-        self._sleeper = sleeper
-        self._seconds = seconds
+    cluster: Cluster
+    store: LogStore
+    last_index: Callable[[], int]
+    sleeper: Sleeper
+    seconds: MonotonicClock
+
+    def __post_init__(self) -> None:
         self._request_ids = count()
         self._responses: dict[tuple[int, int], dict[int, bytes]] = {}  # (request ID, first index) -> member -> records
         self._last_source = 0
-        cluster.add_handler(Control.FETCH_LOG, self._on_request)
-        cluster.add_handler(Control.FETCHED_LOG, self._on_response)
+        self.cluster.add_handler(Control.FETCH_LOG, self._on_request)
+        self.cluster.add_handler(Control.FETCHED_LOG, self._on_response)
 
     @property
     def is_standalone(self) -> bool:
         """Whether this server has never had a peer, and therefore never received a snapshot."""
-        return self._cluster.is_standalone
+        return self.cluster.is_standalone
 
     async def fetch(self, first: int, last: int) -> bytes:
         """Returns some entries from `first` on, or b"" if no member has sent them within FETCH_TIMEOUT_S."""
-        key, until_s = (next(self._request_ids), first), self._seconds() + FETCH_TIMEOUT_S
-        responses = self._responses[key] = {self._cluster.member_id: b""}
+        key, until_s = (next(self._request_ids), first), self.seconds() + FETCH_TIMEOUT_S
+        responses = self._responses[key] = {self.cluster.member_id: b""}
         try:
-            while (pending := self._cluster.members.keys() - responses.keys()) and self._seconds() < until_s:
+            while (pending := self.cluster.members.keys() - responses.keys()) and self.seconds() < until_s:
                 for member in sorted(pending, key=lambda one: (one != self._last_source, one)):
-                    is_sent = self._cluster.send(member, Control.FETCH_LOG + msgspec.msgpack.encode((*key, last)))
-                    next_s = self._seconds() + (MEMBER_TIMEOUT_S if is_sent else POLL_S)
-                    while member not in responses and not any(responses.values()) and self._seconds() < next_s:
-                        await self._sleeper.sleep(POLL_S)
+                    is_sent = self.cluster.send(member, Control.FETCH_LOG + msgspec.msgpack.encode((*key, last)))
+                    next_s = self.seconds() + (MEMBER_TIMEOUT_S if is_sent else POLL_S)
+                    while member not in responses and not any(responses.values()) and self.seconds() < next_s:
+                        await self.sleeper.sleep(POLL_S)
                     for source, records in responses.items():
                         if records:
                             self._last_source = source
@@ -75,14 +71,14 @@ class PeerLog:
 
     def _on_request(self, member: int, message: bytes) -> None:
         request_id, first, last = msgspec.msgpack.decode(message[KIND_BYTES:], type=tuple[int, int, int])
-        records = self._read(first, min(last, self._last_index()))
-        self._cluster.send(member, Control.FETCHED_LOG + msgspec.msgpack.encode((request_id, first, records)))
+        records = self._read(first, min(last, self.last_index()))
+        self.cluster.send(member, Control.FETCHED_LOG + msgspec.msgpack.encode((request_id, first, records)))
 
     def _read(self, first: int, last: int) -> bytes:
-        if not self._store.first_index() <= first <= last:
+        if not self.store.first_index() <= first <= last:
             return b""
         try:
-            entries = self._store.entries(first, last + 1, FETCH_BYTES)
+            entries = self.store.entries(first, last + 1, FETCH_BYTES)
         except (OSError, RewindError) as error:
             log.error("could not read log entry %d, which a vault lacks: %s", first, error)
             return b""

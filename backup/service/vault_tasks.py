@@ -3,6 +3,7 @@
 import logging
 import secrets
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final, Never, Protocol
@@ -90,21 +91,17 @@ class RecoveryFile(Protocol):
         """Returns why a recovery would fail, or "" if it would not, or if a drill of these vaults does not cover it."""
 
 
+@dataclass(eq=False, repr=False)
 class VaultTaskRunner:
     """Runs the jobs of `backup_tasks`. `retention_ms` is the clock by which backups age."""
 
-    def __init__(
-        self,
-        context: BackupContext,
-        inventory: VaultInventory,
-        statuses: Mapping[str, ArchiveStatus],
-        retention_ms: Callable[[], int],
-    ) -> None:
-        self._context = context
-        self._documents = context.documents
-        self._inventory = inventory
-        self._statuses = statuses
-        self._retention_ms = retention_ms
+    context: BackupContext
+    inventory: VaultInventory
+    statuses: Mapping[str, ArchiveStatus]
+    retention_ms: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self._documents = self.context.documents
         self.recovery_file: RecoveryFile | None = None
 
     async def recover(self, job: Job[TaskJob]) -> TaskJob:
@@ -177,12 +174,12 @@ class VaultTaskRunner:
     def _broken_promise(self, task: TaskJob, vault: VaultDocument) -> str:
         """Returns why a check fails although the vault is consistent in itself, or "". That has an issue already."""
         if task.task == "verify":
-            lost = {one.image for one in self._inventory.vanished(vault)}
-            return next((one.description for one in self._inventory.losses(vault) if one.image in lost), "")
+            lost = {one.image for one in self.inventory.vanished(vault)}
+            return next((one.description for one in self.inventory.losses(vault) if one.image in lost), "")
         return vault.place_problem if task.task == "drill" else ""
 
     def _owned_ref(self, vault: VaultDocument) -> VaultRef:
-        return VaultRef(vault.access, vault.claimed, self._context.cluster_id)
+        return VaultRef(vault.access, vault.claimed, self.context.cluster_id)
 
     async def _already_deleted(self, task: TaskJob, vault: VaultDocument) -> list[str]:
         """Returns the base backups that the first attempt deleted. A named one counts if it is gone."""
@@ -211,19 +208,19 @@ class VaultTaskRunner:
         if target is not None:
             await self._wait_for_archivers(job, vault, target)
         job.check_cancelled()
-        began_ms, scratch = self._documents.now_ms(), self._context.work_dir / f"scratch-{secrets.token_hex(6)}"
-        self._context.work_dir.mkdir(parents=True, exist_ok=True)
+        began_ms, scratch = self._documents.now_ms(), self.context.work_dir / f"scratch-{secrets.token_hex(6)}"
+        self.context.work_dir.mkdir(parents=True, exist_ok=True)
         remaining = [image for image in job.row.images if image not in deleted]
         request = self._request(replace(job.row, images=remaining), vault, scratch)
         if lost := self._given_up(job.row, vault):
             request = structs.replace(request, skip_missing=True)
-        worker = self._context.launcher.start(request, on_progress=on_progress)
+        worker = self.context.launcher.start(request, on_progress=on_progress)
         job.on_cancel = worker.kill
         try:
             result: TaskResult = await self.wait_for(worker)
         finally:
             job.on_cancel = None
-            await self._context.in_thread(remove_tree, scratch)
+            await self.context.in_thread(remove_tree, scratch)
         if isinstance(result, DeletionReport):
             result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
             if not result.dry_run:
@@ -241,7 +238,7 @@ class VaultTaskRunner:
 
     def _given_up(self, task: TaskJob, vault: VaultDocument) -> list[str]:
         """Returns the lost backups that a task releases or deletes. The vault may have no trace of them."""
-        named = (one for one in self._inventory.vanished(vault) if one.image in task.images)
+        named = (one for one in self.inventory.vanished(vault) if one.image in task.images)
         return [one.image for one in named if task.task == "release" or (task.task == "delete" and not one.held)]
 
     async def _wait_for_archivers(self, job: Job[TaskJob], source: VaultDocument, target: VaultDocument) -> None:
@@ -252,18 +249,18 @@ class VaultTaskRunner:
         """
 
         def is_behind(vault: VaultDocument, log_index: int) -> bool:
-            if vault.pause or (status := self._statuses.get(vault.id)) is None:
+            if vault.pause or (status := self.statuses.get(vault.id)) is None:
                 return not vault.pause
             return status.state == STARTING or (status.state == OK and (status.shipped_index or 0) < log_index)
 
-        seconds = self._context.launcher.seconds
-        until_s = seconds() + self._context.stall_s
+        seconds = self.context.launcher.seconds
+        until_s = seconds() + self.context.stall_s
         while (is_behind(target, 0) or is_behind(source, target.since_index)) and seconds() < until_s:
             job.check_cancelled()
-            await self._context.sleeper.sleep(POLL_S)
+            await self.context.sleeper.sleep(POLL_S)
 
     def _request(self, task: TaskJob, vault: VaultDocument, scratch: Path) -> SimpleRequest[Any]:
-        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self._context.data_dir), len(task.vaults) > 1
+        ref, writer, skip_missing = self._owned_ref(vault), ServerJob(self.context.data_dir), len(task.vaults) > 1
         match task.task:
             case "look":
                 return ListVault(vault=ref)
@@ -274,7 +271,7 @@ class VaultTaskRunner:
                 bootstrap = None if self.recovery_file is None else self.recovery_file.access_for(vault)
                 return RunDrill(vault=ref, writer=writer, scratch=scratch, bootstrap=bootstrap)
             case "synthesise":
-                version = self._context.server_version
+                version = self.context.server_version
                 return SynthesiseImage(vault=ref, writer=writer, scratch=scratch, server_version=version)
             case "consolidate":
                 return ConsolidateImages(vault=ref, writer=writer)
@@ -291,7 +288,7 @@ class VaultTaskRunner:
                     images=task.images,
                     skip_missing=skip_missing,
                     retention=parse_policy(vault.retention or {}),
-                    now_ms=self._retention_ms(),
+                    now_ms=self.retention_ms(),
                     dry_run=task.dry_run,
                 )
             case "expire":
@@ -299,7 +296,7 @@ class VaultTaskRunner:
                     vault=ref,
                     writer=writer,
                     retention=parse_policy(vault.retention or {}),
-                    now_ms=self._retention_ms(),
+                    now_ms=self.retention_ms(),
                     dry_run=task.dry_run,
                     running_since_ms=self._running_since_ms(),
                 )
@@ -313,7 +310,7 @@ class VaultTaskRunner:
 
     async def refresh_listing(self, vault: VaultDocument) -> None:
         """Lists a vault. The last listing is kept if it is unreachable, and emptied if it is gone from its location."""
-        began_ms, status = self._documents.now_ms(), self._statuses.get(vault.id)
+        began_ms, status = self._documents.now_ms(), self.statuses.get(vault.id)
         try:
             known_mark = None if status is None else status.deletions.mark
             listing = await self.run(ListVault(vault=self._owned_ref(vault), known_mark=known_mark))
@@ -321,7 +318,7 @@ class VaultTaskRunner:
         except RewindError as error:
             log.warning("could not list vault %s: %s", vault.name, error)
             if isinstance(error, WorkerFailed) and error.kind == VaultMissing.__name__:
-                self._inventory.record(vault, None, began_ms)
+                self.inventory.record(vault, None, began_ms)
         self._documents.changed()
 
     async def compare_listing(self, name: str, listing: VaultListing) -> None:
@@ -331,7 +328,7 @@ class VaultTaskRunner:
             return {(image.image, image.damage) for image in one.outlines()}, one.log.missing, one.damaged
 
         for vault in self._documents.all(VAULTS).values():
-            known = self._inventory.listing(vault)
+            known = self.inventory.listing(vault)
             if vault.name == name and (known is None or contents(known) != contents(listing)):
                 await self.refresh_listing(vault)
 
@@ -342,25 +339,23 @@ class VaultTaskRunner:
             # A listing is not atomic. Only a second one tells a released hold from a loss of both hold and backup.
             began_ms = self._documents.now_ms()
             listing = await self.run(ListVault(vault=self._owned_ref(vault)))
-        recorded = self._inventory.unlisted(vault, listing) if self._context.succession.is_current else ()
+        recorded = self.inventory.unlisted(vault, listing) if self.context.succession.is_current else ()
         unlisted = [one.outline for one in recorded if not one.is_lost]
         absent = {one.image for one in unlisted}
-        absent |= {image.image for _, image in self._inventory.absent(vault, listing, began_ms)}
+        absent |= {image.image for _, image in self.inventory.absent(vault, listing, began_ms)}
         if absent:
             inherited = {one.image: one.url for one in unlisted if one.url}
             request = FindDeleted(vault=self._owned_ref(vault), images=sorted(absent), inherited=inherited)
             await self._mark_expired(vault, await self.run(request))
-        self._inventory.record(vault, listing, began_ms)
-        if self._inventory.listing(vault) is listing and self._context.succession.is_current:
+        self.inventory.record(vault, listing, began_ms)
+        if self.inventory.listing(vault) is listing and self.context.succession.is_current:
             await self._record_holds(vault, {one.image: one.held for one in listing.images})
-            await self._change_if_current(partial(self._inventory.promise_effects, vault.id, listing, absent))
+            await self._change_if_current(partial(self.inventory.promise_effects, vault.id, listing, absent))
 
     async def _change_if_current(self, effects: Callable[[Catalog], Iterable[Effect]]) -> None:
         """Commits the effects, if there are any. The log of a demoted cluster must end with its demotion."""
         if any(effects(self._documents.catalog())):
-            await self._documents.change(
-                lambda catalog: effects(catalog) if self._context.succession.is_current else ()
-            )
+            await self._documents.change(lambda catalog: effects(catalog) if self.context.succession.is_current else ())
 
     async def _record_holds(self, vault: VaultDocument, held: Mapping[str, bool]) -> None:
         """Records holds in the catalog, since whatever deletes a backup may delete its hold too."""
@@ -379,13 +374,13 @@ class VaultTaskRunner:
 
     async def run[ResultT](self, request: VaultRequest[ResultT]) -> ResultT:
         """Runs a request in a worker. Raises WorkerFailed, also if the vault hangs."""
-        worker = self._context.launcher.start(request)
-        kill_if_vault_hangs(self._context.launcher, worker, request.vault)
+        worker = self.context.launcher.start(request)
+        kill_if_vault_hangs(self.context.launcher, worker, request.vault)
         return await self.wait_for(worker)
 
     async def wait_for[ResultT](self, worker: Worker[ResultT, Never]) -> ResultT:
         """Waits for a worker's result, killing the worker if it stalls."""
-        return await wait_unless_stalled(self._context.launcher, worker, self._context.stall_s)
+        return await wait_unless_stalled(self.context.launcher, worker, self.context.stall_s)
 
 
 def _problems(result: TaskResult) -> list[str]:

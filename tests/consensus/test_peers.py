@@ -991,7 +991,7 @@ def test_snapshot_times_out_when_receiver_stalls(tmp_path: Path) -> None:
     servers.links[2].incoming[1]._send_transfer_reply = lambda data: None  # type: ignore[method-assign]
     receiver = servers.links[2].incoming[1]._receiver
     assert receiver is not None
-    receiver._write = lambda data: None
+    receiver.write = lambda data: None
     servers.links[1].send([message])
     servers.wires.let_pass(LIMITS.transfer_timeout_s - 1)
     assert servers.ears[1].snapshots == []

@@ -7,7 +7,7 @@ came from the log, and the others at once. Of very many groups, those that canno
 import sys
 from collections import Counter, deque
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import KW_ONLY, dataclass, replace
 from itertools import islice
 from typing import Final
 
@@ -35,24 +35,19 @@ RECALLED: Final = -1
 Counts = Mapping[int, list[int]]
 
 
+@dataclass(eq=False, repr=False)
 class SeriesCounter:
     """`count` returns the rows of a query that the filter shows. With `hides`, the IDs must exclude the others."""
 
-    def __init__(
-        self,
-        groups: WriteGrouper,
-        variants: StatementVariants | None,
-        count: Callable[[QueryEffects], Counts],
-        *,
-        is_each: bool,
-        hides: bool,
-    ) -> None:
-        self._groups = groups
-        self._variants = variants
-        self._count = count
-        self._is_each = is_each
-        self._hides = hides
-        self._step = FIRST_RECORDS if isinstance(groups, FoldingGrouper) else sys.maxsize
+    groups: WriteGrouper
+    variants: StatementVariants | None
+    count: Callable[[QueryEffects], Counts]
+    _: KW_ONLY
+    is_each: bool
+    hides: bool
+
+    def __post_init__(self) -> None:
+        self._step = FIRST_RECORDS if isinstance(self.groups, FoldingGrouper) else sys.maxsize
         self._begun: deque[tuple[Column, Column]] = deque()  # recent queries, and the shown rows of their first records
         self._begun_count = 0
 
@@ -61,9 +56,9 @@ class SeriesCounter:
         while len(columns):
             end = int(columns.log_index.searchsorted(columns.log_index[: self._step][-1], "right"))
             self._add_entries(columns[:end], since_index)
-            self._groups.trim()
-            if self._variants is not None:
-                self._variants.trim()
+            self.groups.trim()
+            if self.variants is not None:
+                self.variants.trim()
             columns, self._step = columns[end:], self._step + 7 * end
 
     def recall(self, query: QueryId, origin: Origin) -> None:
@@ -73,31 +68,31 @@ class SeriesCounter:
             at = queries.searchsorted(number, "right") - 1
             if queries[at] == number and rows[at] != RECALLED:
                 if rows[at]:
-                    self._groups.note_size(query, origin, query.entry, int(rows[at]))
-                elif self._hides:
-                    self._groups.hide(query, origin, is_first=True)
+                    self.groups.note_size(query, origin, query.entry, int(rows[at]))
+                elif self.hides:
+                    self.groups.hide(query, origin, is_first=True)
                 rows[at] = RECALLED
 
     def _add_entries(self, columns: QueryColumns, since_index: int) -> None:
         patterns = columns.patterns
-        counts = {number: self._count(patterns[number].as_part()) for number in distinct(columns.pattern)}
+        counts = {number: self.count(patterns[number].as_part()) for number in distinct(columns.pattern)}
         sizes = {patterns[number]: sum(map(sum, tables.values())) for number, tables in counts.items()}
         shown = columns.by_pattern(sizes.__getitem__)
         self._remember(columns.query[~columns.is_continued], shown[~columns.is_continued])
-        if self._variants is None:
+        if self.variants is None:
             self._add_series(columns, shown, counts, since_index)
             return
-        is_absorbed, begun = absorb_records(self._variants, columns, shown, lambda some: _sum(counts, some.tolist()))
+        is_absorbed, begun = absorb_records(self.variants, columns, shown, lambda some: _sum(counts, some.tolist()))
         for statement, user in begun:  # its earlier records join its earlier groups, which then leave the list
             is_earlier = columns.has_text(statement.texts - {statement.example_text}) & columns.has_client(user)
             is_earlier &= ~is_absorbed
             self._add_series(columns[is_earlier], shown[is_earlier], counts, since_index)
-            self._variants.take_groups(statement, user)
+            self.variants.take_groups(statement, user)
             is_absorbed |= is_earlier
         self._add_series(columns[~is_absorbed], shown[~is_absorbed], counts, since_index)
 
     def _add_series(self, columns: QueryColumns, shown: Column, counts: Mapping[int, Counts], since_index: int) -> None:
-        groups = self._groups
+        groups = self.groups
         columns, shown = self._without_hidden_origins(columns, shown)
         if not len(columns):
             return
@@ -136,7 +131,7 @@ class SeriesCounter:
                 groups.close(origin)
             if rows:
                 first = next(firsts)
-                form = QueryForm.ALONE if self._is_each else QueryForm.MANY_ROWS if all_rows > 1 else QueryForm.ONE_ROW
+                form = QueryForm.ALONE if self.is_each else QueryForm.MANY_ROWS if all_rows > 1 else QueryForm.ONE_ROW
                 group = groups.add(first.query, origin, form, first.log_index, first.time_ms, counts[first.pattern], ())
                 group.is_truncated |= first.query.entry < since_index
                 if end - start > 1:
@@ -150,7 +145,7 @@ class SeriesCounter:
                         groups.note_size(largest.query, origin, largest.log_index, int(shown[at]))
             if is_closed:  # its ID must not grow past the omitted queries
                 groups.close(origin)
-            if rows < all_rows and self._hides:
+            if rows < all_rows and self.hides:
                 groups.hide(
                     last.query, origin, is_first=is_continued and not rows and last.query.entry == last.log_index
                 )
@@ -168,18 +163,18 @@ class SeriesCounter:
         if matters.all():
             return columns, shown
         is_kept = np.isin(columns.origin, columns[matters].origin)
-        if self._hides:
+        if self.hides:
             hidden = columns[~is_kept]
             if len(hidden) and len(names.clients) * len(names.texts) > MAX_ACTIVE:
-                self._groups.hide_unnamed(next(query_ids(hidden.query.max(keepdims=True))))
+                self.groups.hide_unnamed(next(query_ids(hidden.query.max(keepdims=True))))
                 texts = map(names.texts.__getitem__, distinct(columns.text[matters]))
-                hidden = hidden[hidden.has_text({*self._groups.texts(), *texts})]
-            self._groups.hide_newest(hidden.newest_queries())
+                hidden = hidden[hidden.has_text({*self.groups.texts(), *texts})]
+            self.groups.hide_newest(hidden.newest_queries())
         return columns[is_kept], shown[is_kept]
 
     def _merge_addresses(self, columns: QueryColumns, is_folded: Column) -> QueryColumns:
         """Counts the addresses of the marked records, and gives all records of such a shape one of those addresses."""
-        assert isinstance(self._groups, FoldingGrouper)
+        assert isinstance(self.groups, FoldingGrouper)
         names, shape = columns.names, columns.shape
         if not is_folded.any():
             return columns
@@ -188,7 +183,7 @@ class SeriesCounter:
         starts = np.flatnonzero(differs(shapes))
         addresses = [address for _, address in names.clients]
         for number, some in zip(shapes[starts].tolist(), np.split(clients, starts[1:]), strict=True):
-            self._groups.count_addresses(names.origin_of(number).shape, map(addresses.__getitem__, some.tolist()))
+            self.groups.count_addresses(names.origin_of(number).shape, map(addresses.__getitem__, some.tolist()))
         distinct_shapes, numbers = renumbered(shape)
         chosen = np.full(len(distinct_shapes), -1)
         chosen[distinct_shapes.searchsorted(shapes[starts])] = clients[starts]
@@ -203,7 +198,7 @@ class SeriesCounter:
         is_first, is_shown, is_irregular = differs(origin), shown > 0, columns.is_continued | (shown < written)
         begins = is_first | differs(is_shown) | differs(shown < written)
         begins |= columns.is_continued | differs(columns.is_continued)
-        if self._is_each:
+        if self.is_each:
             begins |= is_shown
         else:
             has_paused = np.diff(columns.time_ms, prepend=0) > MAX_GAP_MS
@@ -216,14 +211,14 @@ class SeriesCounter:
                 is_irregular |= is_within
         starts = np.flatnonzero(begins)
         is_regular = ~np.isin(origin[starts], origin[is_irregular])
-        if self._is_each or not self._groups.may_omit(len(starts)):
-            return starts, is_regular & self._is_each
-        may_join = np.isin(origin[starts], columns.names.of_origins(self._groups.open_origins()))
+        if self.is_each or not self.groups.may_omit(len(starts)):
+            return starts, is_regular & self.is_each
+        may_join = np.isin(origin[starts], columns.names.of_origins(self.groups.open_origins()))
         return starts, is_regular & ~(is_first[starts] & may_join)
 
     def _to_keep(self, columns: QueryColumns, rows: Column, starts: Column, ends: Column, is_group: Column) -> Column:
         """Selects the series that `WriteGrouper.trim` might keep: all but new groups that are old and rank low."""
-        groups, whole = self._groups, np.flatnonzero(is_group)
+        groups, whole = self.groups, np.flatnonzero(is_group)
         if not groups.may_omit(len(whole)):
             return np.arange(len(starts))
         rank = columns.time_ms[starts[whole]]

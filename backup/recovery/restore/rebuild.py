@@ -182,6 +182,7 @@ def replay_more_tables(
         machine.flush()
 
 
+@dataclass(eq=False, repr=False)
 class LogReplay:
     """Applies log entries to a storage directory that has no readers yet.
 
@@ -192,28 +193,22 @@ class LogReplay:
     Rows of tables outside `table_ids` are skipped, and with `only_rows` so is everything but rows.
     """
 
-    def __init__(
-        self,
-        machine: Machine,
-        table_ids: Collection[int] | None,
-        last_index: int,
-        progress: Progress,
-        only_rows: bool = False,
-        changed: ChangedKeys | None = None,
-    ) -> None:
-        self.log_index = self._first_index = machine.applied_index
+    machine: Machine
+    table_ids: Collection[int] | None
+    last_index: int
+    progress: Progress
+    only_rows: bool = False
+    changed: ChangedKeys | None = None
+
+    def __post_init__(self) -> None:
+        self.log_index = self._first_index = self.machine.applied_index
         self.raft_term = self.time_ms = self.entries = 0
-        self._machine = machine
-        self._table_ids = table_ids
-        self._only_rows = only_rows
-        self._changed = changed
-        self._total = last_index - self._first_index
-        self._progress = progress
+        self._total = self.last_index - self._first_index
         self._rows: defaultdict[int, dict[bytes, bytes | None]] = defaultdict(dict)  # by table ID and key
         self._bytes = 0
 
     def apply(self, entries: Iterable[LogEntry]) -> None:
-        tables, table_ids = self._rows, self._table_ids
+        tables, table_ids = self._rows, self.table_ids
         unapplied = dropwhile(lambda entry: entry.log_index <= self.log_index, entries)
         for taken, _, writes, others in write_batches(unapplied):
             size = self._bytes
@@ -234,42 +229,42 @@ class LogReplay:
                 self._apply_merged()
             self._report()
         self._apply_merged()
-        self._machine.skip_to(self.log_index)
+        self.machine.skip_to(self.log_index)
         self._write()
 
     def _is_selected(self, effect: RawEffect) -> bool:
-        assert self._table_ids is not None
-        return effect[1] in self._table_ids if effect[0] in RowEffect.kinds else not self._only_rows
+        assert self.table_ids is not None
+        return effect[1] in self.table_ids if effect[0] in RowEffect.kinds else not self.only_rows
 
     def _apply_alone(self, effects: list[Effect]) -> None:
         """Applies the entry `log_index`."""
         if not all(map(SystemEffect.includes, effects)):
             self._apply_merged()
-        if self._changed is not None:
-            self._changed.add_effects(effects)
-        self._machine.skip_to(self.log_index - 1)
+        if self.changed is not None:
+            self.changed.add_effects(effects)
+        self.machine.skip_to(self.log_index - 1)
         self._write((self.log_index, encode(effects, self.time_ms)))
 
     def _apply_merged(self) -> None:
         count = min(STEP_ROWS, 1 + PART_BYTES * sum(map(len, self._rows.values())) // (self._bytes or 1))
         for table_id in sorted(self._rows):
             rows = self._rows.pop(table_id)
-            if self._changed is not None:
-                self._changed.add(table_id, rows)
+            if self.changed is not None:
+                self.changed.add(table_id, rows)
             keys = sorted(rows)
             for start in range(0, len(keys), count):
                 step = keys[start : start + count]
-                self._machine.stage_merged(table_id, step, list(map(rows.pop, step)))
+                self.machine.stage_merged(table_id, step, list(map(rows.pop, step)))
                 self._write()
                 self._report()
         self._bytes = 0
 
     def _write(self, *entries: tuple[int, bytes]) -> None:
         """Writes what the machine has staged, and then applies the entries."""
-        outlasting_stalls(partial(self._machine.apply, entries))
+        outlasting_stalls(partial(self.machine.apply, entries))
 
     def _report(self) -> None:
-        self._progress("log", self.log_index - self._first_index, self._total)
+        self.progress("log", self.log_index - self._first_index, self._total)
 
 
 def _validate_rows(folder: Path, chosen: TableSubset, progress: Progress) -> None:

@@ -102,6 +102,7 @@ class RetainedHistory(NamedTuple):
     checkpoints: tuple[Checkpoint, ...]
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class CheckpointManager:
     """The checkpoints of one server. Call `tick` once per second on the reactor thread.
 
@@ -114,45 +115,39 @@ class CheckpointManager:
         is_expendable: another member has sound rows, so a full disk deletes the history although it is frozen.
     """
 
-    def __init__(
-        self,
-        *,
-        directory: CheckpointDirectory,
-        rows: Machine,
-        store: LogStore,
-        clocks: CheckpointClocks,
-        limits: CheckpointLimits,
-        disk: Disk,
-        in_thread: Callable[..., Deferred[Any]],
-        free_leftovers: Callable[[], bool] = lambda: False,
-    ) -> None:
-        self._free_leftovers = free_leftovers
-        self._directory = directory
-        self._rows = rows
-        self._store = store
-        self._clocks = clocks
-        self._limits = limits
-        self._disk = disk
-        self._in_thread = in_thread
-        self._taking = BackgroundTask("a checkpoint", log, seconds=clocks.seconds)
+    directory: CheckpointDirectory
+    rows: Machine
+    store: LogStore
+    clocks: CheckpointClocks
+    limits: CheckpointLimits
+    disk: Disk
+    in_thread: Callable[..., Deferred[Any]]
+    free_leftovers: Callable[[], bool] = lambda: False
+
+    def __post_init__(self) -> None:
+        self._taking = BackgroundTask("a checkpoint", log, seconds=self.clocks.seconds)
         self._deleting = BackgroundTask("the deletion of checkpoints", log)
         self._is_stopped = self._has_delete_failed = False
         self.generation = 0
         self.is_frozen = self.is_expendable = False
-        self.check_links = directory.check_links
+        self.check_links = self.directory.check_links
         self._row_bytes = 0  # size of the files that only checkpoints link, as last measured
         self._protected_bytes = 0  # of that size, the part that the repair of accidents needs
         self._protected_entries: set[int] = set()  # at which those began
-        self._start = WindowStart(directory.path, directory.ensure_directory)
+        self._start = WindowStart(self.directory.path, self.directory.ensure_directory)
         self._deletion_reason: Reason | None = None  # of the deletion in progress
         self._freed_s = float("-inf")
         self._snapshots_installed = 0  # number of snapshots installed
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
-        if store.segments and store.first_index() > store.segments[0].first_index and not limits.is_branch:
-            self._restart_log_at(store.first_index())
+        if (
+            self.store.segments
+            and self.store.first_index() > self.store.segments[0].first_index
+            and not self.limits.is_branch
+        ):
+            self._restart_log_at(self.store.first_index())
         self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
         self._refresh()
-        self._measured_s: float = clocks.seconds()
+        self._measured_s: float = self.clocks.seconds()
         self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
 
     # -- public interface
@@ -165,16 +160,16 @@ class CheckpointManager:
 
         async def link() -> Checkpoint:
             def checkpoint() -> int:
-                self._directory.check_links(folder.parent)
-                return self._rows.checkpoint(folder)
+                self.directory.check_links(folder.parent)
+                return self.rows.checkpoint(folder)
 
-            return self._checkpoint_at(await self._in_thread(checkpoint))
+            return self._checkpoint_at(await self.in_thread(checkpoint))
 
         return ensureDeferred(link())
 
     @property
     def is_branch(self) -> bool:
-        return self._limits.is_branch
+        return self.limits.is_branch
 
     async def start_history(self) -> None:
         """Takes a checkpoint if there is none and the log is incomplete, as after a restore or a conversion.
@@ -184,11 +179,11 @@ class CheckpointManager:
         # The engine refuses a checkpoint while level 0 has too many files. Each attempt first flushes, which waits for
         # compactions but also adds a file. So an attempt can be refused by that file alone, and the next one succeed.
         for _ in range(START_ATTEMPTS):
-            if self.available or not self._is_due(self._clocks.seconds()):
+            if self.available or not self._is_due(self.clocks.seconds()):
                 return
             await self._attempt(self._take)
             if self.available:
-                self._taken_s = self._clocks.seconds()
+                self._taken_s = self.clocks.seconds()
                 return
         log.warning(
             "starting without a checkpoint after %d attempts; writes that precede the first checkpoint cannot be "
@@ -199,34 +194,34 @@ class CheckpointManager:
     @property
     def oldest(self) -> Checkpoint | None:
         """The oldest usable checkpoint; None if there is none or checkpoints are disabled."""
-        return next(iter(self._usable()), None) if self._limits.disk_percent else None
+        return next(iter(self._usable()), None) if self.limits.disk_percent else None
 
     @property
     def since_ms(self) -> int | None:
         """The start of the local recovery window."""
         oldest = self.oldest
-        return None if oldest is None else oldest.time_ms or self._clocks.began_ms
+        return None if oldest is None else oldest.time_ms or self.clocks.began_ms
 
     @property
     def desired_since_ms(self) -> int | None:
         """The start of the recovery window that should be available; None if checkpoints are disabled."""
-        if not self._limits.disk_percent:
+        if not self.limits.disk_percent:
             return None
-        return max(self._clocks.began_ms, self._clocks.retention_ms() - min(self._limits.keep_ms, DAY_MS))
+        return max(self.clocks.began_ms, self.clocks.retention_ms() - min(self.limits.keep_ms, DAY_MS))
 
     @property
     def protection_ms(self) -> int:
         """How long this member keeps what the repair of an accident needs; 0 if it keeps no history."""
-        return min(self._limits.keep_ms, PROTECTION_MS) if self._limits.disk_percent and not self.is_branch else 0
+        return min(self.limits.keep_ms, PROTECTION_MS) if self.limits.disk_percent and not self.is_branch else 0
 
     @property
     def disk_usage(self) -> DiskUsage:
-        return self._disk.usage
+        return self.disk.usage
 
     @property
     def share_bytes(self) -> int:
         """The history's share of the disk."""
-        return self._share_of(self._disk.for_history())
+        return self._share_of(self.disk.for_history())
 
     @property
     def can_free_space(self) -> bool:
@@ -240,7 +235,7 @@ class CheckpointManager:
 
     def describe_start(self) -> str:
         """Says where the local history begins, and why. Returns "" if it is complete."""
-        if not self._limits.disk_percent:
+        if not self.limits.disk_percent:
             return "This server takes no checkpoints, because `checkpoints.disk_percent` is 0."
         return self._start.describe(self.oldest)
 
@@ -252,7 +247,7 @@ class CheckpointManager:
     def retained(self) -> RetainedHistory:
         self._record_terms()
         checkpoints = tuple(checkpoint for checkpoint in self._usable() if checkpoint != EMPTY_STATE)
-        return RetainedHistory(self.first_index(), tuple(self._directory.terms), self._directory.path, checkpoints)
+        return RetainedHistory(self.first_index(), tuple(self.directory.terms), self.directory.path, checkpoints)
 
     def first_index(self) -> int:
         """Returns the first log entry of the local history."""
@@ -262,7 +257,7 @@ class CheckpointManager:
     def replaced(self) -> None:
         """Called after a snapshot has replaced the applied state."""
         self._snapshots_installed += 1
-        self._restart_log_at(self._rows.applied_index + 1)
+        self._restart_log_at(self.rows.applied_index + 1)
         self._refresh(Reason.SNAPSHOT)
         self._measured_s -= MEASURE_INTERVAL_S
         self._taken_s -= MAX_INTERVAL_S
@@ -272,7 +267,7 @@ class CheckpointManager:
         if self._is_freeing_leftovers():
             return True
         if self._may_reclaim and (missing_bytes is None or not self._has_files()):
-            self._directory.retains_log = False
+            self.directory.retains_log = False
         if not self.can_free_space:
             return False
         if not self._deleting.is_running:
@@ -285,14 +280,14 @@ class CheckpointManager:
         return self.is_expendable or not self.is_frozen
 
     def _is_freeing_leftovers(self) -> bool:
-        if is_freeing := not self._deleting.is_running and self._free_leftovers():
-            self._freed_s = self._clocks.seconds()
+        if is_freeing := not self._deleting.is_running and self.free_leftovers():
+            self._freed_s = self.clocks.seconds()
         return is_freeing
 
     @property
     def size_bytes(self) -> int:
         """The disk space that only the history takes, as last measured."""
-        return self._row_bytes + self._directory.log_bytes
+        return self._row_bytes + self.directory.log_bytes
 
     async def restart_history(self, sleep: Callable[[float], Awaitable[None]], takes_checkpoint: bool = True) -> None:
         """Deletes all history, even if it is being read, and takes a new checkpoint. Raises OSError or RewindError."""
@@ -300,18 +295,18 @@ class CheckpointManager:
             await sleep(BUSY_POLL_S)
         with self._deleting.running_here():
             await self._prune(_Forced(Reason.PURGE))
-            self._taken_s = self._clocks.seconds()
-            if takes_checkpoint and self._limits.disk_percent and not self._lacks_room():
+            self._taken_s = self.clocks.seconds()
+            if takes_checkpoint and self.limits.disk_percent and not self._lacks_room():
                 await self._take()
 
     @property
     def has_just_freed_space(self) -> bool:
         """Whether history was deleted within `RECOVERY_S`."""
-        return self._clocks.seconds() - self._freed_s < RECOVERY_S
+        return self.clocks.seconds() - self._freed_s < RECOVERY_S
 
     def postpone(self) -> None:
         """Takes no checkpoint for the next MIN_INTERVAL_S."""
-        self._taken_s = self._clocks.seconds()
+        self._taken_s = self.clocks.seconds()
 
     def stop(self) -> None:
         """Called at shutdown. Failures of work in progress are ignored from then on."""
@@ -321,25 +316,25 @@ class CheckpointManager:
 
     def stored(self) -> tuple[tuple[Path, int], ...]:
         """The directory and log index of each checkpoint, oldest first."""
-        return tuple((self._directory.path / one.name, one.log_index) for one in self._directory.checkpoints())
+        return tuple((self.directory.path / one.name, one.log_index) for one in self.directory.checkpoints())
 
     def stored_segments(self) -> list[Path]:
-        return [file.path for file in self._directory.log_files()]
+        return [file.path for file in self.directory.log_files()]
 
     async def retire(self, paths: Collection[Path], sleep: Callable[[float], Awaitable[None]]) -> None:
         """Sets the checkpoints in these directories aside. This and the next two methods raise OSError."""
-        kept = self._directory
+        kept = self.directory
         await self._retire(
             lambda: kept.set_aside([one for one in kept.checkpoints() if kept.path / one.name in paths]), sleep
         )
 
     async def retire_sharing(self, finding: Finding, sleep: Callable[[float], Awaitable[None]]) -> None:
-        await self._retire(lambda: self._directory.set_aside(self._directory.sharing(finding)), sleep)
+        await self._retire(lambda: self.directory.set_aside(self.directory.sharing(finding)), sleep)
 
     async def retire_log(self, number: int, sleep: Callable[[float], Awaitable[None]]) -> int:
         """Sets the history aside up to a sealed segment, and returns the first entry after that."""
-        directory = self._directory
-        starts = {one.number: one.first_index for one in self._store.segments}
+        directory = self.directory
+        starts = {one.number: one.first_index for one in self.store.segments}
         starts |= {one.number: one.first_index for one in directory.log_files()}
         first_index = starts[min(later for later in starts if later > number)]
 
@@ -356,7 +351,7 @@ class CheckpointManager:
         self.generation += 1
         try:
             with self._deleting.running_here():
-                await self._in_thread(move)
+                await self.in_thread(move)
         finally:
             self._taken_s -= MAX_INTERVAL_S
             self._refresh(Reason.DAMAGE)
@@ -364,9 +359,9 @@ class CheckpointManager:
     # -- periodic work
 
     def tick(self) -> None:
-        now_s = self._clocks.seconds()
+        now_s = self.clocks.seconds()
         self._report_size()
-        space = self._disk.for_history()
+        space = self.disk.for_history()
         is_low = space.free_bytes < space.levels.history
         if (is_low and self._is_freeing_leftovers()) or self._deleting.is_running or self.is_frozen:
             return
@@ -384,10 +379,10 @@ class CheckpointManager:
             self._start_pruning()
 
     def _accidents(self) -> set[int]:
-        return protected_entries(self._rows.catalog, self._clocks.retention_ms() - PROTECTION_MS)
+        return protected_entries(self.rows.catalog, self.clocks.retention_ms() - PROTECTION_MS)
 
     def _report_size(self) -> None:
-        usage = self._disk.usage
+        usage = self.disk.usage
         usage.history_bytes, usage.held_history_bytes = self.size_bytes, min(self._protected_bytes, self.size_bytes)
 
     def _is_over_limit(self, space: Space) -> bool:
@@ -396,19 +391,19 @@ class CheckpointManager:
         return self._has_files() and size > min(max_bytes, space.history_bytes(size))
 
     def _share_of(self, space: Space) -> int:
-        return space.disk_bytes * self._limits.disk_percent // 100
+        return space.disk_bytes * self.limits.disk_percent // 100
 
     def _lacks_room(self) -> bool:
-        return self.size_bytes > self._disk.for_history().history_bytes(self.size_bytes)
+        return self.size_bytes > self.disk.for_history().history_bytes(self.size_bytes)
 
     def _has_files(self) -> bool:
-        return self._directory.has_files
+        return self.directory.has_files
 
     def _start_pruning(self, forced: _Forced | None = None) -> None:
         async def prune() -> None:
             self._has_delete_failed = not await self._attempt(lambda: self._prune(forced))
 
-        self._measured_s = self._clocks.seconds()
+        self._measured_s = self.clocks.seconds()
         self._deleting.start(prune)
 
     async def _attempt(self, work: Callable[[], Awaitable[None]]) -> bool:
@@ -423,12 +418,12 @@ class CheckpointManager:
         return True
 
     def _is_due(self, now_s: float) -> bool:
-        if not self._limits.disk_percent or not self._taking.is_due:
+        if not self.limits.disk_percent or not self._taking.is_due:
             return False
         if self.is_frozen or (self.is_branch and self.available):
             return False
-        applied = self._rows.applied_index
-        if applied > self._store.last_index():
+        applied = self.rows.applied_index
+        if applied > self.store.last_index():
             return False  # a snapshot is installed, but the log has not been reset yet
         if now_s - self._taken_s < MIN_INTERVAL_S:
             return False
@@ -441,31 +436,31 @@ class CheckpointManager:
         replaced = self._snapshots_installed
 
         def checkpoint() -> int:
-            return self._rows.checkpoint(self._directory.begin())
+            return self.rows.checkpoint(self.directory.begin())
 
         try:
-            log_index = await self._in_thread(checkpoint)
+            log_index = await self.in_thread(checkpoint)
         except Overloaded as error:
             log.info("checkpoint skipped: %s", error.message)
             return
         if replaced == self._snapshots_installed:
-            await self._in_thread(self._directory.add, self._checkpoint_at(log_index))
+            await self.in_thread(self.directory.add, self._checkpoint_at(log_index))
             self._refresh()
 
     async def _prune(self, forced: _Forced | None) -> None:
         """Deletes the checkpoints that are too old, too large or of another history, and their log."""
         if forced:
             self.generation += 1
-        existing = self._directory.checkpoints()  # excludes any that is completed meanwhile
+        existing = self.directory.checkpoints()  # excludes any that is completed meanwhile
         self._refresh()
         deletes_all = forced is not None and forced.size is None
         positioned = [] if deletes_all else list(map(self._positions(0).place, self.available))
-        now_ms, keep_ms, space = self._clocks.retention_ms(), self._limits.keep_ms, self._disk.for_history()
+        now_ms, keep_ms, space = self.clocks.retention_ms(), self.limits.keep_ms, self.disk.for_history()
         share_bytes, accidents = self.share_bytes, self._accidents()
         self._protected_entries = accidents
 
         def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
-            return self._directory.measure([one.checkpoint for one in some])
+            return self.directory.measure([one.checkpoint for one in some])
 
         def prune() -> tuple[Retention, bool]:
             """Also returns whether anything was deleted."""
@@ -476,17 +471,17 @@ class CheckpointManager:
             self._deletion_reason = forced.reason if forced else plan.reason
             retained = {one.checkpoint for one in plan.retained}
             for checkpoint in existing:
-                if checkpoint not in retained and not self._directory.remove(checkpoint, force=bool(forced)):
+                if checkpoint not in retained and not self.directory.remove(checkpoint, force=bool(forced)):
                     retained.add(checkpoint)  # locked by a reader
-            retained.update(one for one in self._directory.checkpoints() if one not in existing and not deletes_all)
-            has_released = self._directory.release_log(min(retained).log_index if retained else None)
-            self._row_bytes = self._directory.measure(retained).row_bytes
+            retained.update(one for one in self.directory.checkpoints() if one not in existing and not deletes_all)
+            has_released = self.directory.release_log(min(retained).log_index if retained else None)
+            self._row_bytes = self.directory.measure(retained).row_bytes
             return plan, has_released or not retained.issuperset(existing)
 
         try:
-            plan, has_deleted = await self._in_thread(prune)
+            plan, has_deleted = await self.in_thread(prune)
             if has_deleted:
-                self._freed_s = self._clocks.seconds()
+                self._freed_s = self.clocks.seconds()
             self._protected_bytes = plan.protected_bytes
         finally:
             self._refresh()
@@ -496,23 +491,23 @@ class CheckpointManager:
     # -- state
 
     def _record_terms(self) -> None:
-        first = self._store.first_index()
-        self._directory.record_terms(self._store.term_runs(first - 1, self._store.last_index()))
+        first = self.store.first_index()
+        self.directory.record_terms(self.store.term_runs(first - 1, self.store.last_index()))
 
     def _refresh(self, reason: Reason | None = None) -> None:
         """Updates `available`, the checkpoints from which the log is complete. `reason` is why any may be gone.
 
         Unless this class is deleting something, that can only be a segment of the WAL that could not be retained.
         """
-        lost = Reason.SHORTAGE if self._directory.has_lacked_space else Reason.LOST_LOG
+        lost = Reason.SHORTAGE if self.directory.has_lacked_space else Reason.LOST_LOG
         reason = reason or self._deletion_reason or lost
         self._record_terms()
         first = self._first_index()
-        self._directory.discard_terms(first - 1)
-        found = [one for one in self._directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
+        self.directory.discard_terms(first - 1)
+        found = [one for one in self.directory.checkpoints() if one.log_index >= first - 1 and self._matches_log(one)]
         self.available = (EMPTY_STATE, *found) if first == 1 else tuple(found)
-        self._start.update(self.oldest, reason, self._clocks.retention_ms())
-        self._directory.retains_log = bool(self.available and self._limits.disk_percent)
+        self._start.update(self.oldest, reason, self.clocks.retention_ms())
+        self.directory.retains_log = bool(self.available and self.limits.disk_percent)
 
     def _usable(self) -> list[Checkpoint]:
         """`available`, without the checkpoints whose log the WAL has deleted since the last refresh."""
@@ -522,34 +517,34 @@ class CheckpointManager:
     def _restart_log_at(self, log_index: int) -> None:
         """Records that the log restarts at `log_index`, within its current segments."""
         self._history_start = log_index
-        self._directory.refused_number = self._store.segments[-1].number
+        self.directory.refused_number = self.store.segments[-1].number
 
     def _first_index(self) -> int:
         """Returns the first index from which the log is complete, including the retained segments."""
-        if not self._store.segments:
-            return self._store.first_index()
-        oldest = self._store.segments[0]
+        if not self.store.segments:
+            return self.store.first_index()
+        oldest = self.store.segments[0]
         if oldest.first_index < self._history_start:
             return self._history_start
-        known, first = self._directory.terms[0][0], self._directory.first_index_before(oldest, not self.is_branch)
+        known, first = self.directory.terms[0][0], self.directory.first_index_before(oldest, not self.is_branch)
         # The first segment of a branch is named after index 1, but has no entries before the branch's own.
         return max(first, known + 1) if self.is_branch else first
 
     def _matches_log(self, checkpoint: Checkpoint) -> bool:
         index = checkpoint.log_index
-        if index > self._store.last_index():
+        if index > self.store.last_index():
             return False
-        return index < self._store.first_index() - 1 or self._store.term(index) == checkpoint.raft_term
+        return index < self.store.first_index() - 1 or self.store.term(index) == checkpoint.raft_term
 
     def _checkpoint_at(self, log_index: int) -> Checkpoint:
-        time_ms = self._clocks.written_ms(log_index) or self._clocks.retention_ms()
-        return Checkpoint(log_index, self._store.term(log_index), time_ms)
+        time_ms = self.clocks.written_ms(log_index) or self.clocks.retention_ms()
+        return Checkpoint(log_index, self.store.term(log_index), time_ms)
 
     def _positions(self, log_index: int) -> LogPositions:
         """Returns the positions of the entries from `log_index` on."""
-        files = [(file.first_index, file.size) for file in self._directory.segments_after(log_index)]
-        files += [(segment.first_index, segment.end) for segment in self._store.segments]
-        return LogPositions(files, self._store.last_index())
+        files = [(file.first_index, file.size) for file in self.directory.segments_after(log_index)]
+        files += [(segment.first_index, segment.end) for segment in self.store.segments]
+        return LogPositions(files, self.store.last_index())
 
 
 def create_checkpoint_manager(

@@ -5,6 +5,7 @@ The checkpoint and the workers are removed when the work ends.
 
 import secrets
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,42 +36,36 @@ OPEN_TIMEOUT_S: Final = 20.0  # timeout for opening the vaults on a follower
 CATCH_UP_TIMEOUT_S: Final = 15.0
 
 
+@dataclass(eq=False, repr=False)
 class ServerData:
     """This server's data, of which base backups are taken."""
 
-    def __init__(
-        self,
-        machine: Machine,
-        store: LogStore,
-        in_thread: Callable[..., Deferred[Any]],
-        retained: Callable[[], RetainedHistory],
-    ) -> None:
-        self.retained = retained
-        self._machine = machine
-        self._store = store
-        self._in_thread = in_thread
+    machine: Machine
+    store: LogStore
+    in_thread: Callable[..., Deferred[Any]]
+    retained: Callable[[], RetainedHistory]
 
     @property
     def catalog(self) -> Catalog:
-        return self._machine.catalog
+        return self.machine.catalog
 
     @property
     def applied_index(self) -> int:
-        return self._machine.applied_index
+        return self.machine.applied_index
 
     @property
     def log_dir(self) -> Path:
-        return Path(self._store.directory)
+        return Path(self.store.directory)
 
     def count(self, table_id: int) -> int:
-        return self._machine.store.stored_count(table_id)
+        return self.machine.store.stored_count(table_id)
 
     def checkpoint(self, directory: Path) -> Deferred[int]:
         """Writes a checkpoint and returns its log index."""
-        return self._in_thread(self._machine.checkpoint, directory)
+        return self.in_thread(self.machine.checkpoint, directory)
 
     def term(self, log_index: int) -> int:
-        return self._store.term(log_index)
+        return self.store.term(log_index)
 
 
 def image_outcome(captured: CapturedImage) -> ImageOutcome:

@@ -6,6 +6,7 @@ removed.
 
 import logging
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from twisted.internet.defer import ensureDeferred
@@ -34,6 +35,7 @@ LEADER_TIMEOUT_S: Final = 8.0
 UNKNOWN_ATTEMPT: Final = "it has restarted or abandoned the backup"
 
 
+@dataclass(eq=False, repr=False)
 class ImageRequestHandler:
     """The backup that this server is taking for the leader, if any. Runs on the reactor thread.
 
@@ -42,24 +44,19 @@ class ImageRequestHandler:
         leader_id: returns the leader as known here.
     """
 
-    def __init__(
-        self,
-        context: BackupContext,
-        source: ServerData,
-        send: Callable[[int, bytes], object],
-        leader_id: Callable[[], int | None],
-    ) -> None:
-        self._context = context
-        self._source = source
-        self._send = send
-        self._leader_id = leader_id
+    context: BackupContext
+    source: ServerData
+    send: Callable[[int, bytes], object]
+    leader_id: Callable[[], int | None]
+
+    def __post_init__(self) -> None:
         self._attempt: _RemoteAttempt | None = None
         self._requested_s = 0.0
 
     def on_message(self, member: int, message: bytes) -> None:
         """Handles a request. Raises msgspec.DecodeError."""
         request = decode_request(message)
-        if member != self._leader_id():
+        if member != self.leader_id():
             return  # a deposed leader will notice, and a new one will repeat the request
         attempt = self._attempt if self._attempt and self._attempt.id == request.attempt else None
         if request.is_over:
@@ -68,12 +65,12 @@ class ImageRequestHandler:
             return
         if attempt is None:
             if request.spec is None:
-                self._send(member, encode_progress(ImageProgress(request.attempt, FAILED, error=UNKNOWN_ATTEMPT)))
+                self.send(member, encode_progress(ImageProgress(request.attempt, FAILED, error=UNKNOWN_ATTEMPT)))
                 return
             self._abandon("The leader requested another backup.")
-            self._attempt = attempt = _RemoteAttempt(self._context, member, request.attempt, self._report)
-            attempt.start(self._source, request.spec)
-        self._requested_s = self._context.launcher.seconds()
+            self._attempt = attempt = _RemoteAttempt(self.context, member, request.attempt, self._report)
+            attempt.start(self.source, request.spec)
+        self._requested_s = self.context.launcher.seconds()
         if request.image:
             attempt.image_request = request
         self._report(attempt)
@@ -82,8 +79,8 @@ class ImageRequestHandler:
         """Called once per second. Abandons a backup that the leader no longer requests."""
         if self._attempt is None:
             return
-        is_silent = self._context.launcher.seconds() - self._requested_s > LEADER_TIMEOUT_S
-        if is_silent or self._leader_id() not in (self._attempt.member, None):
+        is_silent = self.context.launcher.seconds() - self._requested_s > LEADER_TIMEOUT_S
+        if is_silent or self.leader_id() not in (self._attempt.member, None):
             log.warning("abandoning a base backup for member %d, which no longer requests it", self._attempt.member)
             self._abandon("The leader stopped requesting the backup.")
 
@@ -97,7 +94,7 @@ class ImageRequestHandler:
 
     def _report(self, attempt: _RemoteAttempt) -> None:
         if attempt is self._attempt:
-            self._send(attempt.member, encode_progress(attempt.progress()))
+            self.send(attempt.member, encode_progress(attempt.progress()))
 
 
 class _RemoteAttempt:

@@ -6,6 +6,7 @@ that a vault lacks, as while it is paused, come from the local log.
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -59,6 +60,7 @@ def _begins_earlier(one: WorkerFailed, other: WorkerFailed) -> bool:
     return one.earliest_ms is not None and other.earliest_ms is not None and one.earliest_ms < other.earliest_ms
 
 
+@dataclass(eq=False, repr=False, kw_only=True)
 class HistoryReader:
     """This server's access to past data.
 
@@ -67,42 +69,31 @@ class HistoryReader:
         check_time: raises RewindError for a time that is ambiguous because the clock was just set back.
     """
 
-    def __init__(
-        self,
-        *,
-        documents: SystemDocuments,
-        launcher: WorkerLauncher,
-        archiver: Archiver,
-        state: LogState,
-        checkpoints: CheckpointManager,
-        sleeper: Sleeper,
-        scratch_dir: Path,
-        check_time: Callable[[int], None],
-        is_branch: bool = False,
-    ) -> None:
-        self._documents = documents
-        self._launcher = launcher
-        self._archiver = archiver
-        self._state = state
-        self._checkpoints = checkpoints
-        self._sleeper = sleeper
-        self.scratch_dir = scratch_dir
-        self._check_time = check_time
-        self.is_branch = is_branch
+    documents: SystemDocuments
+    launcher: WorkerLauncher
+    archiver: Archiver
+    state: LogState
+    checkpoints: CheckpointManager
+    sleeper: Sleeper
+    scratch_dir: Path
+    check_time: Callable[[int], None]
+    is_branch: bool = False
+
+    def __post_init__(self) -> None:
         self.queue = WorkerQueue()
 
     @property
     def disk_usage(self) -> DiskUsage:
-        return self._checkpoints.disk_usage
+        return self.checkpoints.disk_usage
 
     def postpone_checkpoint(self) -> None:
-        self._checkpoints.postpone()
+        self.checkpoints.postpone()
 
     # -- history queries
 
     def now_ms(self) -> int:
         """Returns the time from which relative targets such as "-10m" count."""
-        return self._documents.now_ms()
+        return self.documents.now_ms()
 
     def run[T](
         self,
@@ -131,20 +122,20 @@ class HistoryReader:
         on_progress: Callable[[Progress], object] = lambda progress: None,
     ) -> Worker[T, CommandT]:
         """Starts a worker on the request's source. If that is a vault and it hangs, the source is blamed."""
-        worker = self._launcher.start(request, on_event, on_progress=on_progress)
+        worker = self.launcher.start(request, on_event, on_progress=on_progress)
         if request.source.vault is not None:
-            kill_if_vault_hangs(self._launcher, worker, request.source.vault)
+            kill_if_vault_hangs(self.launcher, worker, request.source.vault)
         return worker
 
     def drop_fingerprint(self) -> tuple[int, int]:
         """A value that changes whenever a table is dropped: either there are fewer tables, or an ID was used up."""
-        catalog = self._documents.catalog()
+        catalog = self.documents.catalog()
         return catalog.next_id, len(catalog.tables)
 
     async def wait_until_readable(self, log_index: int) -> None:
         """Waits until an applied entry is on this server's disk. A quorum of other servers may have synced it first."""
-        while self._state.archivable_index < log_index:
-            await self._sleeper.sleep(POLL_S)
+        while self.state.archivable_index < log_index:
+            await self.sleeper.sleep(POLL_S)
 
     async def describe_log(self, log_index: int) -> LocalLogInfo:
         """Describes the local log and checkpoints, once the log can be read up to an applied entry."""
@@ -160,12 +151,12 @@ class HistoryReader:
 
         Propagates errors of `check_time`.
         """
-        self._check_time(time_ms)
-        if time_ms >= self._documents.now_ms() or log_index + 1 < self._state.first_index:
+        self.check_time(time_ms)
+        if time_ms >= self.documents.now_ms() or log_index + 1 < self.state.first_index:
             return False
         if any(step.last_index >= log_index for step in self._clock_steps()):
             return False
-        changed_ms = self._state.next_change_ms(log_index)
+        changed_ms = self.state.next_change_ms(log_index)
         return changed_ms is None or time_ms < changed_ms
 
     async def try_sources[T](
@@ -215,14 +206,14 @@ class HistoryReader:
 
     def describe_start(self) -> str:
         """Says where this server's own history begins, and why. Returns "" if it is complete."""
-        return self._checkpoints.describe_start()
+        return self.checkpoints.describe_start()
 
     def is_stale(self, source: HistorySource) -> bool:
         """Whether the local history was deleted since the source was described."""
-        return source.log is not None and source.log.generation != self._checkpoints.generation
+        return source.log is not None and source.log.generation != self.checkpoints.generation
 
     def _explain_in_successor(self, error: WorkerFailed) -> WorkerFailed:
-        vaults = self._documents.all(VAULTS).values()
+        vaults = self.documents.all(VAULTS).values()
         if error.kind in OUTSIDE_HISTORY and any(is_successor_location(one.url) for one in vaults):
             error.hint = f"{error.hint} {BEFORE_RECOVERY_HINT}".lstrip()
         return error
@@ -231,7 +222,7 @@ class HistoryReader:
         """Replaces the advice to use a vault, which a branch cannot have."""
         if error.kind not in OUTSIDE_HISTORY:
             return error
-        oldest = self._checkpoints.oldest
+        oldest = self.checkpoints.oldest
         hint = "This branch keeps no history at present, because the disk space for branches ran out."
         if oldest is not None:
             hint = f"The history of this branch starts at {format_time(oldest.time_ms)} (log entry {oldest.log_index})."
@@ -243,7 +234,7 @@ class HistoryReader:
 
         Raises LogEndsEarly for targets further ahead, and propagates errors of `check_time`.
         """
-        now_ms = self._documents.now_ms()
+        now_ms = self.documents.now_ms()
         times = [parse_recovery_target(target, now_ms).time_ms or 0 for target in targets]
         ahead_ms = max(times, default=0) - now_ms
         if ahead_ms > MAX_AHEAD_MS:
@@ -252,22 +243,22 @@ class HistoryReader:
                 "The issue `clock_leap` is reported if its system clock differs from that.",
             )
         for time_ms in filter(None, times):
-            self._check_time(time_ms)
+            self.check_time(time_ms)
         if ahead_ms > 0:
-            await self._sleeper.sleep(ahead_ms / 1000)
-            now_ms = max(self._documents.now_ms(), max(times))
+            await self.sleeper.sleep(ahead_ms / 1000)
+            now_ms = max(self.documents.now_ms(), max(times))
         return now_ms
 
     def has_available_vault(self) -> bool:
         """Whether some vault is not known to be failing."""
-        return any(one.display_state not in (UNAVAILABLE, REFUSED) for one in self._archiver.statuses.values())
+        return any(one.display_state not in (UNAVAILABLE, REFUSED) for one in self.archiver.statuses.values())
 
     async def list_vault(self, name: object) -> VaultListing | None:
         """Lists the named vault. Returns None if there is none."""
-        for vault in self._documents.all(VAULTS).values():
+        for vault in self.documents.all(VAULTS).values():
             if vault.name == name:
-                worker = self._launcher.start(ListVault(vault=vault.ref))
-                kill_if_vault_hangs(self._launcher, worker, vault.ref)
+                worker = self.launcher.start(ListVault(vault=vault.ref))
+                kill_if_vault_hangs(self.launcher, worker, vault.ref)
                 return await worker.done
         return None
 
@@ -284,22 +275,22 @@ class HistoryReader:
         local = HistorySource(log=local_log, now_ms=now_ms, is_chosen=vault is not None, scratch=self.scratch_dir)
         if isinstance(vault, VaultAccess):
             return [NamedSource(f"vault {vault.url}", replace(local, vault=VaultRef(vault)))]
-        vaults = {key: one for key, one in self._documents.all(VAULTS).items() if vault in (None, one.name)}
+        vaults = {key: one for key, one in self.documents.all(VAULTS).items() if vault in (None, one.name)}
         if not vaults and vault is not None:
             raise BadSetting(f"Vault `{vault}` no longer exists.")
         is_local = vault is None and self._is_in_local_window(targets)
         if not is_local:
             while any(map(self._awaits_label, vaults)):
-                await self._sleeper.sleep(POLL_S)
+                await self.sleeper.sleep(POLL_S)
             await self._wait_for_archiving(vaults, max(map(self._needed_index, targets), default=0))
 
         def rank(vault_id: str) -> tuple[int, int]:
             """By archived log, then by age. For the whole history, reaching the local log is enough."""
             archived = self._archived_index(vault_id)
-            return archived if targets else min(archived, self._state.first_index - 1), -vaults[vault_id].since_index
+            return archived if targets else min(archived, self.state.first_index - 1), -vaults[vault_id].since_index
 
         def paired(one: VaultDocument) -> NamedSource:
-            ref = VaultRef(one.access, one.claimed, self._archiver.cluster_id)
+            ref = VaultRef(one.access, one.claimed, self.archiver.cluster_id)
             return NamedSource(f"vault {one.name}", replace(local, vault=ref, own_images=self._own_images(one.name)))
 
         found = [paired(vaults[vault_id]) for vault_id in sorted(vaults, key=rank, reverse=True)]
@@ -308,18 +299,18 @@ class HistoryReader:
 
     def _awaits_label(self, vault_id: str) -> bool:
         """Whether the archiver is about to label a successor's location. Only that links it to its predecessor."""
-        status = self._archiver.statuses.get(vault_id)
+        status = self.archiver.statuses.get(vault_id)
         return (
             status is not None
             and status.display_state == STARTING
             and not status.document.claimed
             and is_successor_location(status.document.url)
-            and self._launcher.seconds() < status.began_s + LABEL_WAIT_S
+            and self.launcher.seconds() < status.began_s + LABEL_WAIT_S
         )
 
     def _is_in_local_window(self, targets: Sequence[str]) -> bool:
         """Whether the local checkpoints may reach the targets. A drop can be located only by reading the log."""
-        oldest, now_ms = self._checkpoints.oldest, self._documents.now_ms()
+        oldest, now_ms = self.checkpoints.oldest, self.documents.now_ms()
         return (
             oldest is not None
             and bool(targets)
@@ -334,58 +325,58 @@ class HistoryReader:
 
     def _own_images(self, vault: str) -> dict[str, str]:
         """Returns name -> manifest hash of the base backups that this cluster wrote to a vault."""
-        images = (image for backup in self._documents.all(BACKUPS).values() for image in backup.images)
+        images = (image for backup in self.documents.all(BACKUPS).values() for image in backup.images)
         return {one.image: one.manifest_sha256 for one in images if one.vault == vault and one.manifest_sha256}
 
     async def _stable_log(self, not_before_ms: int = 0) -> LocalLogInfo:
         """Describes the local log once no history is being deleted, and the log reaches the newest checkpoint."""
         while True:
-            if not self._checkpoints.is_deleting:
+            if not self.checkpoints.is_deleting:
                 info = self._local_log(max(self.now_ms(), not_before_ms))
                 if not info.checkpoints or info.checkpoints[-1].log_index <= info.last_index:
                     return info
-            await self._sleeper.sleep(POLL_S)
+            await self.sleeper.sleep(POLL_S)
 
     def _local_log(self, now_ms: int) -> LocalLogInfo:
-        retained, databases = self._checkpoints.retained(), self._documents.catalog().databases_by_uuid
+        retained, databases = self.checkpoints.retained(), self.documents.catalog().databases_by_uuid
         return LocalLogInfo(
-            folder=Path(self._state.folder),
+            folder=Path(self.state.folder),
             first_index=retained.first_index,
-            last_index=self._state.archivable_index,
+            last_index=self.state.archivable_index,
             terms=retained.terms,
             now_ms=now_ms,
             databases=tuple((uuid, database.name) for uuid, database in databases.items()),
-            cluster_id=self._archiver.cluster_id,
+            cluster_id=self.archiver.cluster_id,
             clock_steps=tuple(self._clock_steps()),
             checkpoints_folder=retained.directory,
             checkpoints=retained.checkpoints,
-            erasures=tuple(self._documents.all(ERASURE_LIST).values()),
-            generation=self._checkpoints.generation,
+            erasures=tuple(self.documents.all(ERASURE_LIST).values()),
+            generation=self.checkpoints.generation,
         )
 
     def _clock_steps(self) -> list[ClockStep]:
-        return parse_steps(self._documents.catalog().documents(CLOCK_STEPS).values())
+        return parse_steps(self.documents.catalog().documents(CLOCK_STEPS).values())
 
     def _archived_index(self, vault_id: str) -> int:
-        status = self._archiver.statuses.get(vault_id)
+        status = self.archiver.statuses.get(vault_id)
         return -1 if status is None else status.shipped_index or 0
 
     def _needed_index(self, to: str) -> int:
         """Returns the last entry that a vault should have for a target, or 0 for a time or a named backup."""
-        target = parse_recovery_target(to, self._documents.now_ms())
+        target = parse_recovery_target(to, self.documents.now_ms())
         if target.image is not None or target.time_ms is not None:
             return 0
-        newest = self._state.archivable_index
+        newest = self.state.archivable_index
         return newest if target.index is None else min(newest, target.index)
 
     async def _wait_for_archiving(self, vault_ids: Iterable[str], requested: int) -> None:
         """Briefly waits for a vault to archive up to `requested`, since vaults are faster to read than the WAL."""
-        statuses = self._archiver.statuses
+        statuses = self.archiver.statuses
         active = [
             vault_id
             for vault_id in vault_ids
             if vault_id in statuses and statuses[vault_id].display_state in ACTIVE_STATES
         ]
-        until_s = self._launcher.seconds() + ARCHIVE_WAIT_S
-        while active and max(map(self._archived_index, active)) < requested and self._launcher.seconds() < until_s:
-            await self._sleeper.sleep(POLL_S)
+        until_s = self.launcher.seconds() + ARCHIVE_WAIT_S
+        while active and max(map(self._archived_index, active)) < requested and self.launcher.seconds() < until_s:
+            await self.sleeper.sleep(POLL_S)

@@ -11,7 +11,7 @@ this server's own code.
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -62,6 +62,7 @@ class RestorePorts:
             raise RewindError(error.message) from error
 
 
+@dataclass(eq=False, repr=False)
 class RowReceiver[ResultT]:
     """Runs one worker process and receives its rows.
 
@@ -72,23 +73,17 @@ class RowReceiver[ResultT]:
         on_read: called when the worker has exited; rows may still be being written.
     """
 
-    def __init__(
-        self,
-        ports: RestorePorts,
-        job: Job[Any],
-        scratch: Path,
-        *,
-        on_progress: Callable[[Progress], None],
-        on_event: Callable[[Event], None] = lambda event: None,
-        on_read: Callable[[], object] = lambda: None,
-    ) -> None:
-        self._ports = ports
-        self._job = job
-        self._on_progress = on_progress
-        self._on_other_event = on_event
-        self._on_read = on_read
-        self._rows = ChunkQueue(scratch, ports.fibers, self._acknowledge)
-        self._space = JobSpace(scratch, lambda: ports.history.disk_usage)
+    ports: RestorePorts
+    job: Job[Any]
+    scratch: Path
+    _: KW_ONLY
+    on_progress: Callable[[Progress], None]
+    on_event: Callable[[Event], None] = lambda event: None
+    on_read: Callable[[], object] = lambda: None
+
+    def __post_init__(self) -> None:
+        self._rows = ChunkQueue(self.scratch, self.ports.fibers, self._acknowledge)
+        self._space = JobSpace(self.scratch, lambda: self.ports.history.disk_usage)
         self._is_writing = False
         self._found: Deferred[Any] = Deferred()
         self._ended: Deferred[None] = Deferred()
@@ -109,13 +104,13 @@ class RowReceiver[ResultT]:
             elif isinstance(event, found):
                 self._found.callback(event)
             else:
-                self._on_other_event(event)
+                self.on_event(event)
 
-        self._worker = worker = self._ports.history.start(request, on_event, on_progress=self._on_progress)
-        self._job.on_cancel = worker.kill
+        self._worker = worker = self.ports.history.start(request, on_event, on_progress=self.on_progress)
+        self.job.on_cancel = worker.kill
         worker.done.addBoth(self._on_end)
         if is_watched:
-            self._ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
+            self.ports.launcher.call_later(STALL_CHECK_S, self._check_stall)
         if request.source.vault is not None:
             self._postpone_if_blocked()
         event: FoundT = await self._found
@@ -124,18 +119,18 @@ class RowReceiver[ResultT]:
     async def write[T](self, work: Callable[[], T]) -> T:
         """Runs `work` in a fiber, where it reads rows with `next_chunk`. Raises WorkerFailed or RewindError."""
         self._is_writing = True
-        return await self._ports.in_fiber(work)
+        return await self.ports.in_fiber(work)
 
     def next_chunk(self) -> ReceivedChunk | None:
         """`ChunkQueue.next_chunk`, but raises DiskFull if writing the rows would cost history."""
         chunk = self._rows.next_chunk()
-        if chunk is not None and not self._job.row.dry_run:
+        if chunk is not None and not self.job.row.dry_run:
             self._wait_for_room(chunk)
         return chunk
 
     def _wait_for_room(self, chunk: ReceivedChunk) -> None:
         """A compaction takes space until it has ended, so only a shortage that lasts fails the job."""
-        ports, size = self._ports, len(chunk.packed) or chunk.row_bytes
+        ports, size = self.ports, len(chunk.packed) or chunk.row_bytes
         began_s = compacted_s = ports.launcher.seconds()
         while True:
             try:
@@ -147,7 +142,7 @@ class RowReceiver[ResultT]:
                 if now_s >= min(compacted_s + ROOM_WAIT_S, began_s + COMPACTION_WAIT_S):
                     raise
             ports.compactions.resume()
-            self._job.check_cancelled()
+            self.job.check_cancelled()
             pause(ports.fibers, ROOM_POLL_S)
         if self._space.is_tight:
             ports.compactions.resume()  # postponed ones add up to one that may not fit
@@ -170,8 +165,8 @@ class RowReceiver[ResultT]:
     # -- worker events
 
     def _on_end(self, outcome: ResultT | Failure) -> None:
-        self._job.on_cancel = None
-        self._on_read()
+        self.job.on_cancel = None
+        self.on_read()
         if isinstance(outcome, Failure):
             assert isinstance(outcome.value, WorkerFailed)
             self._outcome = outcome.value
@@ -187,23 +182,23 @@ class RowReceiver[ResultT]:
         """Kills a worker that is silent while it is awaited, so that the next source is tried."""
         if self._ended.called:
             return
-        launcher = self._ports.launcher
+        launcher = self.ports.launcher
         if not self._is_writing or self._rows.is_awaited:
-            kill_stalled([self._worker], launcher.seconds(), self._ports.stall_s)
+            kill_stalled([self._worker], launcher.seconds(), self.ports.stall_s)
         launcher.call_later(STALL_CHECK_S, self._check_stall)
 
     def _postpone_if_blocked(self) -> None:
         """Lets jobs that need no vault pass one whose vault is silent, as long as it has received nothing."""
         if self._found.called:
             return
-        launcher = self._ports.launcher
-        if self._job.has_overtaken or launcher.seconds() - self._worker.last_output_s >= POSTPONE_AFTER_S:
-            self._job.postpone()
+        launcher = self.ports.launcher
+        if self.job.has_overtaken or launcher.seconds() - self._worker.last_output_s >= POSTPONE_AFTER_S:
+            self.job.postpone()
         launcher.call_later(STALL_CHECK_S, self._postpone_if_blocked)
 
     def _acknowledge(self, count: int) -> None:
         self._worker.send(ChunksTaken(count))
-        self._worker.last_output_s = self._ports.launcher.seconds()  # until now the worker was waiting for the server
+        self._worker.last_output_s = self.ports.launcher.seconds()  # until now the worker was waiting for the server
 
 
 class ChunkQueue:

@@ -12,7 +12,7 @@ successful. A restore that fails or is cancelled leaves nothing, and the next le
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from functools import partial
 from itertools import filterfalse
 from statistics import fmean
@@ -112,6 +112,7 @@ class ScratchTables:
             data.change_catalog(change, query)
 
 
+@dataclass(eq=False, repr=False)
 class TableRestore:
     """One attempt to restore tables. Must run in a fiber.
 
@@ -123,54 +124,43 @@ class TableRestore:
         query: the origin under which the writes are logged.
     """
 
-    def __init__(
-        self,
-        data: PipelinedData,
-        fibers: Fibers,
-        *,
-        targets: Sequence[TableToRestore],
-        stored: StoredTables,
-        scratch: ScratchTables,
-        take: Callable[[], ReceivedChunk | None],
-        job: Job[RestoreJob],
-        on_rows: Callable[[int, int], None],
-        query: WritingQuery,
-        check_room: Callable[[], None] = lambda: None,
-    ) -> None:
-        self._check_room = check_room
-        self._data = data
-        self._fibers = fibers
-        self._targets = targets
-        self._stored = stored
-        self._scratch = scratch
-        self._copied = [target for target in targets if target.source.table_id not in stored.written]
-        self._missing = [target for target in self._copied if target.source.table_id not in scratch.ids]
-        self._take = take
-        self._job = job
-        self._on_rows = on_rows
-        self._query = query
+    data: PipelinedData
+    fibers: Fibers
+    _: KW_ONLY
+    targets: Sequence[TableToRestore]
+    stored: StoredTables
+    scratch: ScratchTables
+    take: Callable[[], ReceivedChunk | None]
+    job: Job[RestoreJob]
+    on_rows: Callable[[int, int], None]
+    query: WritingQuery
+    check_room: Callable[[], None] = lambda: None
+
+    def __post_init__(self) -> None:
+        self._copied = [target for target in self.targets if target.source.table_id not in self.stored.written]
+        self._missing = [target for target in self._copied if target.source.table_id not in self.scratch.ids]
         self._sindexes: list[int] = []
 
     def write(self) -> tuple[int, int]:
         """Builds the missing tables in the scratch database, and returns the (rows, bytes) of all that are there."""
-        scratch = self._scratch
-        scratch.ids |= self._data.change_catalog(self._begin, self._query)
+        scratch = self.scratch
+        scratch.ids |= self.data.change_catalog(self._begin, self.query)
         with self._dropping_on_failure():
             rows, size = self._write_rows()
-            self._job.row = replace(self._job.row, phase="indexes")
+            self.job.row = replace(self.job.row, phase="indexes")
             self._build_indexes()
         scratch.rows, scratch.size = scratch.rows + rows, scratch.size + size
         return scratch.rows, scratch.size
 
     def new_id(self, source_id: int) -> int:
         """The ID that `write` has given to a table of the source."""
-        return self._scratch.ids[source_id]
+        return self.scratch.ids[source_id]
 
     def publish(self, row: RestoreJob) -> RestoreJob:
-        data, self._scratch.log_index = self._data, row.log_index
+        data, self.scratch.log_index = self.data, row.log_index
         with self._dropping_on_failure():
             published: RestoreJob = data.change_catalog(
-                partial(self._finish, row), self._query, lambda: self._stored.check_writes(data.unapplied_entries())
+                partial(self._finish, row), self.query, lambda: self.stored.check_writes(data.unapplied_entries())
             )
         return published
 
@@ -181,17 +171,17 @@ class TableRestore:
         except MustCopy:
             raise
         except BaseException:
-            self._scratch.drop(self._data, self._query)
+            self.scratch.drop(self.data, self.query)
             raise
 
     # -- steps
 
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], dict[int, int]]:
         self._check(catalog)
-        scratch, ids, effects = self._scratch, {}, list[Effect]()
+        scratch, ids, effects = self.scratch, {}, list[Effect]()
         if scratch.uuid not in catalog.databases_by_uuid:
             effects.append(CreateDatabase(scratch.uuid, f"{SCRATCH_NAME}{scratch.uuid[-12:]}"))
-        for at, target in enumerate(paced(self._missing, self._fibers.maybe_yield), len(scratch.ids)):
+        for at, target in enumerate(paced(self._missing, self.fibers.maybe_yield), len(scratch.ids)):
             source = target.source
             table_id = ids[source.table_id] = allocate_id()
             uuid, name = _table_uuid(catalog, target), f"{at}_{source.name.table}"
@@ -199,32 +189,32 @@ class TableRestore:
         return effects, ids
 
     def _check(self, catalog: Catalog) -> None:
-        if not self._job.row.replace:
-            check_names_free(catalog, self._targets)
-        self._stored.check(catalog, self._targets, self._fibers.maybe_yield)
-        for target in filter(self._stored.stays, self._targets):
-            self._data.previewing(target.source.table_id)  # it may be read-only, which a copy would find too
-        require_features(self._data, paced(self._targets, self._fibers.maybe_yield))
+        if not self.job.row.replace:
+            check_names_free(catalog, self.targets)
+        self.stored.check(catalog, self.targets, self.fibers.maybe_yield)
+        for target in filter(self.stored.stays, self.targets):
+            self.data.previewing(target.source.table_id)  # it may be read-only, which a copy would find too
+        require_features(self.data, paced(self.targets, self.fibers.maybe_yield))
 
     def _scratch_tables(self, catalog: Catalog, targets: Sequence[TableToRestore]) -> list[Table]:
         """Raises RewindError if one was dropped, by a later leader or an administrator."""
         ids = [self.new_id(target.source.table_id) for target in targets]
-        if self._scratch.uuid not in catalog.databases_by_uuid or not all(one in catalog.tables for one in ids):
-            self._job.check_cancelled()
+        if self.scratch.uuid not in catalog.databases_by_uuid or not all(one in catalog.tables for one in ids):
+            self.job.check_cancelled()
             raise RewindError("The tables that the restore was building were dropped.", "Start the restore again.")
         return [catalog.tables[table_id] for table_id in ids]
 
     def _write_rows(self) -> tuple[int, int]:
         rows = size = 0
-        names = {target.source.table_id: target.name for target in self._targets}
+        names = {target.source.table_id: target.name for target in self.targets}
         in_flight: deque[tuple[Callable[[], None], int]] = deque()
         bytes_in_flight = 0
         table_id = None
-        while (chunk := self._take()) is not None:
+        while (chunk := self.take()) is not None:
             if chunk.table_id != table_id:
                 table_id = chunk.table_id
-                self._job.row = replace(self._job.row, phase=f"rows of {names[table_id]}")
-            self._job.check_cancelled()
+                self.job.row = replace(self.job.row, phase=f"rows of {names[table_id]}")
+            self.job.check_cancelled()
             while in_flight and (
                 len(in_flight) == MAX_IN_FLIGHT or bytes_in_flight + chunk.row_bytes > MAX_BYTES_IN_FLIGHT
             ):
@@ -233,10 +223,10 @@ class TableRestore:
                 wait()
             in_flight.append((self._commit(chunk), chunk.row_bytes))
             bytes_in_flight += chunk.row_bytes
-            self._fibers.maybe_yield()
+            self.fibers.maybe_yield()
             rows += len(chunk.rows)
             size += chunk.row_bytes
-            self._on_rows(rows, size)
+            self.on_rows(rows, size)
         for wait, _ in in_flight:
             wait()
         return rows, size
@@ -245,27 +235,27 @@ class TableRestore:
         """Proposes a chunk, once the log and the storage have room. Returns a function that waits for the commit."""
         while True:
             try:
-                self._check_room()
-                batch = self._data.writing(self.new_id(chunk.table_id), self._query)
+                self.check_room()
+                batch = self.data.writing(self.new_id(chunk.table_id), self.query)
                 batch.put_packed(chunk.packed, chunk.keys, chunk.rows)
                 return batch.commit_later()
             except Overloaded:
-                self._job.check_cancelled()
-                pause(self._fibers, POLL_S)
+                self.job.check_cancelled()
+                pause(self.fibers, POLL_S)
 
     def _build_indexes(self) -> None:
-        self._data.change_catalog(self._declare_indexes, self._query)
-        before, index_ids = self._job.row, partial(paced, self._sindexes, self._fibers.maybe_yield)
-        while not all(map(self._data.index_ready, index_ids())):
-            self._job.check_cancelled()
-            self._scratch_tables(self._data.catalog, self._missing)  # a dropped index is never ready
-            share = fmean(map(self._data.index_progress, index_ids()))
-            self._job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
-            pause(self._fibers, max(POLL_S, POLL_S_PER_INDEX * len(self._sindexes)))
+        self.data.change_catalog(self._declare_indexes, self.query)
+        before, index_ids = self.job.row, partial(paced, self._sindexes, self.fibers.maybe_yield)
+        while not all(map(self.data.index_ready, index_ids())):
+            self.job.check_cancelled()
+            self._scratch_tables(self.data.catalog, self._missing)  # a dropped index is never ready
+            share = fmean(map(self.data.index_progress, index_ids()))
+            self.job.progress(before.percent + (100 - before.percent) * share, before.rows, before.bytes)
+            pause(self.fibers, max(POLL_S, POLL_S_PER_INDEX * len(self._sindexes)))
 
     def _declare_indexes(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         effects: list[Effect] = []
-        targets = paced(self._missing, self._fibers.maybe_yield)
+        targets = paced(self._missing, self.fibers.maybe_yield)
         for target, table in zip(targets, self._scratch_tables(catalog, self._missing), strict=True):
             effects += target.source.definition.index_effects(table.table_id, allocate_id)
         self._sindexes = [made.index_id for made in CreateIndex.among(effects)]
@@ -275,15 +265,15 @@ class TableRestore:
         self, row: RestoreJob, live: Catalog, allocate_id: Callable[[], int]
     ) -> tuple[list[Effect], RestoreJob]:
         """Renames all tables into place and drops those that they replace, in one entry."""
-        catalog, maybe_yield = live.snapshot(), self._fibers.maybe_yield
+        catalog, maybe_yield = live.snapshot(), self.fibers.maybe_yield
         self._check(catalog)
-        copies, revived = iter(self._scratch_tables(catalog, self._copied)), self._stored.kept
-        moved = [target for target in self._targets if not self._stored.stays(target)]
+        copies, revived = iter(self._scratch_tables(catalog, self._copied)), self.stored.kept
+        moved = [target for target in self.targets if not self.stored.stays(target)]
         tables = [self._as_revived(target) or next(copies) for target in moved]
         effects = [revive_effect(table) for table in tables if table.table_id in revived]
         places = place_tables(catalog, moved, [table.uuid for table in tables], maybe_yield)
         effects += places.new_databases
-        applied_index = self._data.applied_index
+        applied_index = self.data.applied_index
         for target, table, copy in zip(paced(moved, maybe_yield), tables, places.copies, strict=True):
             if (old := find_table(catalog, target.name)) is not None:
                 effects.append(DropTable(old.table_id))
@@ -294,13 +284,13 @@ class TableRestore:
                 effects.append(revival_effect(catalog, table, applied_index, old))
             else:
                 effects.append(restored_table_effect(catalog, row, target, table, applied_index))
-        effects.append(DropDatabase(self._scratch.uuid))
-        return [*effects, *places.grants, *self._job.finish(row, live)], row
+        effects.append(DropDatabase(self.scratch.uuid))
+        return [*effects, *places.grants, *self.job.finish(row, live)], row
 
     def _as_revived(self, target: TableToRestore) -> Table | None:
         """Returns a kept table in the state of a finished copy, so that both get their constraints in the same way."""
-        kept = self._stored.kept.get(target.source.table_id)
-        return None if kept is None else in_scratch_database(kept, self._scratch.uuid, target.source.definition.options)
+        kept = self.stored.kept.get(target.source.table_id)
+        return None if kept is None else in_scratch_database(kept, self.scratch.uuid, target.source.definition.options)
 
 
 class Placement(NamedTuple):

@@ -14,7 +14,7 @@ import os
 import shutil
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -111,28 +111,22 @@ class _Use:
             on_close(self)
 
 
+@dataclass(eq=False, repr=False)
 class TimeTravelCache:
     """The cache of open points.
 
     `folder` holds scratch files, `in_thread` runs blocking calls, `now_s` is monotonic.
     """
 
-    def __init__(
-        self,
-        history: HistoryReader,
-        *,
-        folder: Path,
-        fibers: Fibers,
-        in_thread: Callable[..., Deferred[Any]],
-        now_s: MonotonicClock,
-        now_ms: Callable[[], int],
-    ) -> None:
-        self._history = history
-        self._folder = folder
-        self._fibers = fibers
-        self._in_thread = in_thread
-        self._now_s = now_s
-        self._now_ms = now_ms
+    history: HistoryReader
+    _: KW_ONLY
+    folder: Path
+    fibers: Fibers
+    in_thread: Callable[..., Deferred[Any]]
+    now_s: MonotonicClock
+    now_ms: Callable[[], int]
+
+    def __post_init__(self) -> None:
         self._numbers = itertools.count(1)
         self._open: dict[str, _PointInTime] = {}  # by the key from `_resolve`
         self._waiting: dict[str, dict[str, dict[_Use, None]]] = {}  # by user and key, in the order of their turns
@@ -142,25 +136,25 @@ class TimeTravelCache:
         """Returns the data at the target `at`. Raises ReqlOpFailedError if unavailable, or ReqlResourceLimitError."""
         run.data.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
         try:
-            parsed = parse_recovery_target(text := target_text(at, self._now_ms(), "at"), self._now_ms())
+            parsed = parse_recovery_target(text := target_text(at, self.now_ms(), "at"), self.now_ms())
             key, target = self._resolve(text, run.data.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
         point = self._acquire(run, key, target)
         try:
-            result = point.catalog.wait(self._fibers)
+            result = point.catalog.wait(self.fibers)
         except ReqlError:
             self._close(key, point)
             raise
         if point.rows is None:
             point.rows = self._rows(point, result)
-        time_ms = self._now_ms() if parsed.newest else parsed.time_ms or result.time_ms
+        time_ms = self.now_ms() if parsed.newest else parsed.time_ms or result.time_ms
         return PastData(ViewData(point.rows), time_ms / 1000)
 
     def tick(self) -> None:
         """Closes the points that have been idle for IDLE_S, or for BUSY_S if the server needs their disk space."""
-        is_short = any(point.storage for point in self._open.values()) and not spare_bytes(self._folder)
-        oldest_s = self._now_s() - (BUSY_S if is_short else IDLE_S)
+        is_short = any(point.storage for point in self._open.values()) and not spare_bytes(self.folder)
+        oldest_s = self.now_s() - (BUSY_S if is_short else IDLE_S)
         for key in [
             key for key, point in self._open.items() if point.used_s < oldest_s and not point.is_in_use(oldest_s)
         ]:
@@ -185,12 +179,12 @@ class TimeTravelCache:
 
     def _resolve(self, target: str, applied_index: int) -> tuple[str, str]:
         """Returns the cache key for a recovery target, and the target to open if that key is not cached."""
-        self._fibers.wait(Deferred.fromCoroutine(self._history.wait_until_readable(applied_index)))
-        parsed = parse_recovery_target(target, self._now_ms())
+        self.fibers.wait(Deferred.fromCoroutine(self.history.wait_until_readable(applied_index)))
+        parsed = parse_recovery_target(target, self.now_ms())
         if parsed.newest:
             return f"index:{applied_index}", f"index:{applied_index}"
         if parsed.before_drop is not None:
-            return f"{target} {self._history.drop_fingerprint()}", target
+            return f"{target} {self.history.drop_fingerprint()}", target
         if parsed.time_ms is not None and target not in self._open:
             earlier = [
                 (point.rows.applied_index, key)
@@ -199,7 +193,7 @@ class TimeTravelCache:
             ]
             if earlier:
                 log_index, key = max(earlier)
-                if self._history.is_last_entry_at(log_index, parsed.time_ms):
+                if self.history.is_last_entry_at(log_index, parsed.time_ms):
                     return key, target
         return target, target
 
@@ -207,20 +201,20 @@ class TimeTravelCache:
         """Returns the point for a key, after waiting for a slot if necessary. It is in use until the query ends."""
         use = _Use(run.user, key, target, self._release)
         run.own(use)
-        with self._history.queue.counting(use.user):
+        with self.history.queue.counting(use.user):
             if key in self._open:
                 self._enter(use)
             else:
                 self._waiting.setdefault(use.user, {}).setdefault(key, {})[use] = None
                 self._admit()
-                self._fibers.wait(use.admitted)
+                self.fibers.wait(use.admitted)
         assert use.point is not None
         return use.point
 
     def _enter(self, use: _Use) -> None:
         use.point = point = self._open[use.key]
         point.queries += 1
-        point.used_s, point.reader = self._now_s(), use.user
+        point.used_s, point.reader = self.now_s(), use.user
 
     def _release(self, use: _Use) -> None:
         if use.point is not None:
@@ -255,7 +249,7 @@ class TimeTravelCache:
         """Returns whether the user's first waiting query may proceed. Evicts a point for that if necessary."""
         if next(iter(self._waiting[user])) in self._open or self._slots.can_acquire(user):
             return True
-        held, quiet_s = self._slots.held, self._now_s() - BUSY_S
+        held, quiet_s = self._slots.held, self.now_s() - BUSY_S
         idle = [
             key
             for key, point in self._open.items()
@@ -268,8 +262,8 @@ class TimeTravelCache:
 
     def _open_point(self, use: _Use) -> None:
         self._slots.acquire(use.user)
-        point = self._open[use.key] = _PointInTime(self._folder / f"past-{next(self._numbers)}", use.user)
-        job = self._history.run(ReadCatalog(to=use.target), use.target, user=use.user)
+        point = self._open[use.key] = _PointInTime(self.folder / f"past-{next(self._numbers)}", use.user)
+        job = self.history.run(ReadCatalog(to=use.target), use.target, user=use.user)
         point.catalog = SharedResult(self._track(point, job))
 
     def _track(self, point: _PointInTime, job: Deferred[Any], *, is_lookup: bool = False) -> Deferred[Any]:
@@ -280,7 +274,7 @@ class TimeTravelCache:
                 point.lookups += change
             else:
                 point.jobs += change
-            point.used_s = self._now_s()
+            point.used_s = self.now_s()
             return outcome
 
         count(1)
@@ -298,7 +292,7 @@ class TimeTravelCache:
             point.versions[table_id] = _TableVersion(first_index, log_index, index_ids)
 
         def on_read() -> None:
-            point.used_s = self._now_s()
+            point.used_s = self.now_s()
 
         def add_table(table_id: int, needs_indexes: bool) -> Deferred[Any]:
             job = self._track(point, Deferred.fromCoroutine(self._add_table(point, rows, table_id, needs_indexes)))
@@ -307,10 +301,10 @@ class TimeTravelCache:
 
         def find(table_id: int, keys: list[bytes]) -> Deferred[list[bytes | None]]:
             request = FindRows(to=f"index:{log_index}", table_id=table_id, keys=keys)
-            return self._track(point, self._history.run(request, request.to, user=point.reader), is_lookup=True)
+            return self._track(point, self.history.run(request, request.to, user=point.reader), is_lookup=True)
 
         lookups = RowLookups(find, result.rebuild_costs)
-        rows = PointInTimeRows(catalog, log_index, self._fibers, add_table, lookups, on_read)
+        rows = PointInTimeRows(catalog, log_index, self.fibers, add_table, lookups, on_read)
         return rows
 
     async def _add_table(self, point: _PointInTime, rows: PointInTimeRows, table_id: int, needs_indexes: bool) -> None:
@@ -322,9 +316,9 @@ class TimeTravelCache:
                 request = RebuildTable(
                     to=to, table_id=table_id, folder=folder, previous=previous, needs_indexes=needs_indexes
                 )
-                storage = await self._history.run(request, to, user=point.reader)
+                storage = await self.history.run(request, to, user=point.reader)
             if not rows.is_closed:
-                view = await self._in_thread(open_storage, folder, rows.catalog)
+                view = await self.in_thread(open_storage, folder, rows.catalog)
                 rows.switch(view, storage.table_ids, is_layered=storage.is_layered)
                 point.storage = storage
         finally:
@@ -347,11 +341,11 @@ class TimeTravelCache:
             if storage is None or table_id not in storage.table_ids or (needs_indexes and storage.is_layered):
                 continue
             with suppress(OSError):  # the rebuild reports the cause if it affects this point too
-                await self._in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
+                await self.in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
                 if other.storage is storage:  # or else its files were being deleted
                     shared = frozenset(filter(partial(point.shares_table, other), storage.table_ids))
                     return PastStorage(folder, shared, is_layered=storage.is_layered)
-            await self._in_thread(remove_tree, folder)
+            await self.in_thread(remove_tree, folder)
         return None
 
     def _close(self, key: str, point: _PointInTime) -> None:
@@ -365,7 +359,7 @@ class TimeTravelCache:
                 self._remove(point.folder)
 
     def _remove(self, folder: Path) -> None:
-        self._in_thread(remove_tree, folder)
+        self.in_thread(remove_tree, folder)
 
 
 def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:

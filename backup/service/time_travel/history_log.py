@@ -6,6 +6,7 @@ erased rows, which the feeds omit.
 
 import errno
 from collections.abc import Callable, Collection, Generator
+from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
 from twisted.internet.defer import DeferredLock
@@ -29,44 +30,39 @@ MAX_OPEN_SCANS: Final = 8  # each holds a file, a batch and one segment's filter
 _Scan = Generator[list[tuple[int, bytes]]]
 
 
+@dataclass(eq=False, repr=False)
 class HistoryLog:
     """Implements `RetainedLog`, with the local history before the entries of `wal`.
 
     `first_index` returns where that history begins. From `recent_index` on, skipping would save too little.
     """
 
-    def __init__(
-        self,
-        wal: RetainedLog,
-        fibers: FiberPool,
-        *,
-        describe: Callable[[], LocalLogInfo],
-        first_index: Callable[[], int],
-        recent_index: Callable[[], int | None],
-    ) -> None:
-        self.replaced, self.prepare_replay = wal.replaced, wal.prepare_replay
-        self.log_first_index, self.read_log = wal.log_first_index, wal.read_log
-        self._wal = wal
-        self._fibers = fibers
-        self._describe = describe
-        self._first_index = first_index
-        self._recent_index = recent_index
+    wal: RetainedLog
+    fibers: FiberPool
+    _: KW_ONLY
+    describe: Callable[[], LocalLogInfo]
+    first_index: Callable[[], int]
+    recent_index: Callable[[], int | None]
+
+    def __post_init__(self) -> None:
+        self.replaced, self.prepare_replay = self.wal.replaced, self.wal.prepare_replay
+        self.log_first_index, self.read_log = self.wal.log_first_index, self.wal.read_log
         self._lock = DeferredLock()
         self._scans: dict[tuple[int, int, frozenset[int] | None], _Scan] = {}  # by the call that continues each
 
     def replay_first_index(self) -> int:
-        return min(self._first_index(), self.log_first_index())
+        return min(self.first_index(), self.log_first_index())
 
     def replay_log(
         self, low: int, high: int, max_entries: int, max_bytes: int, table_ids: Collection[int] | None
     ) -> list[tuple[int, bytes]]:
         if low >= self.log_first_index() and (table_ids is None or not self._may_skip_from(low)):
-            return self._wal.replay_log(low, high, max_entries, max_bytes, table_ids)
-        info, tables = self._describe(), None if table_ids is None else frozenset(table_ids)
+            return self.wal.replay_log(low, high, max_entries, max_bytes, table_ids)
+        info, tables = self.describe(), None if table_ids is None else frozenset(table_ids)
         high = max(low, min(high, info.last_index))
         scan = self._scans.pop((low, high, tables), None) or _scan(info, low, high, tables)
         try:
-            entries: list[tuple[int, bytes]] = self._fibers.wait(self._lock.run(deferToThread, next, scan))
+            entries: list[tuple[int, bytes]] = self.fibers.wait(self._lock.run(deferToThread, next, scan))
         except (LogSegmentReleased, LogGap, OSError) as error:
             if isinstance(error, OSError) and error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
                 raise ReqlOpFailedError(f"Cannot read log entry {low}: {error.strerror}.  Try again.") from error
@@ -81,7 +77,7 @@ class HistoryLog:
             self._scans.popitem()[1].close()
 
     def _may_skip_from(self, log_index: int) -> bool:
-        return log_index < (self._recent_index() or 0) and log_index >= self._first_index()
+        return log_index < (self.recent_index() or 0) and log_index >= self.first_index()
 
 
 def _scan(info: LocalLogInfo, low: int, high: int, table_ids: frozenset[int] | None) -> _Scan:

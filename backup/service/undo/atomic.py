@@ -38,7 +38,7 @@ class AtomicUndo(RowUndo):
     _has_taken_all = False
 
     def _undo_all(self) -> None:
-        self._take_all(iter(self._source.take, None), chunks := list[ReceivedChunk]())
+        self._take_all(iter(self.source.take, None), chunks := list[ReceivedChunk]())
         self._undo_atomically(chunks)
 
     def _undo_atomically(self, chunks: list[ReceivedChunk]) -> None:
@@ -47,19 +47,19 @@ class AtomicUndo(RowUndo):
                 for chunk in {chunk.table_id: chunk for chunk in chunks}.values():
                     self._open(chunk)  # only to wait for the table, outside the time limit
                 self._catch_up()  # most of the log, outside the time limit
-                batch, commit = self._data.run_atomically(partial(self._attempt, chunks), not self._job.row.dry_run)
+                batch, commit = self.data.run_atomically(partial(self._attempt, chunks), not self.job.row.dry_run)
             except Overloaded:
-                pause(self._fibers, POLL_S)
+                pause(self.fibers, POLL_S)
                 continue
             if commit is not None:
-                self._fibers.wait_for(commit)
+                self.fibers.wait_for(commit)
             self._finish(batch)
-            self._on_rows(self._job.row.rows)
+            self.on_rows(self.job.row.rows)
             return
 
     def _take_all(self, source: Iterable[ReceivedChunk], chunks: list[ReceivedChunk]) -> None:
         """Adds the chunks to `chunks`, including the one with which they exceed the limits."""
-        limits = self._data.transactions.limits
+        limits = self.data.transactions.limits
         rows = size = 0
         for chunk in source:
             chunks.append(chunk)
@@ -73,9 +73,9 @@ class AtomicUndo(RowUndo):
 
     def _check_size(self, rows: list[tuple[UndoneTable, bytes, bytes | None]], results: list[UndoResult]) -> None:
         """Applies the limit that writing the rows would meet, also in a dry run."""
-        size, limit = 0, self._data.transactions.limits.bytes
+        size, limit = 0, self.data.transactions.limits.bytes
         for (_, key, now), result in zip(rows, results, strict=True):
-            old = now if self._job.row.into is None else None
+            old = now if self.job.row.into is None else None
             if result.row != old:
                 size += len(key) + max(len(old or b""), len(result.row or b""))
         if size > limit:
@@ -83,7 +83,7 @@ class AtomicUndo(RowUndo):
 
     def _attempt(self, chunks: list[ReceivedChunk], data: Data) -> UndoBatch:
         self._catch_up()
-        job, batch = self._job.row, UndoBatch(self._job.row)
+        job, batch = self.job.row, UndoBatch(self.job.row)
         rows: list[tuple[UndoneTable, bytes, bytes | None]] = []
         histories: list[RowHistory] = []
         incomplete, unselected = set[str](), set[str]()
@@ -100,33 +100,33 @@ class AtomicUndo(RowUndo):
                         histories.append(history)
                     else:
                         unselected |= units_of(history)
-                self._fibers.maybe_yield()
+                self.fibers.maybe_yield()
         divided = unselected & set[str]().union(*map(units_of, histories))
         incomplete |= divided
         refuse = partial(self._find_violations, rows, batch)
         results, kept = undo_units(
-            histories, job.overwrite, job.delta, incomplete, self._fibers.maybe_yield, refuse, self._fields
+            histories, job.overwrite, job.delta, incomplete, self.fibers.maybe_yield, refuse, self._fields
         )
         self._check_size(rows, results)
         # The record of what was reverted is in the order of the entry, which begins with the new rows.
         outcomes = zip(rows, histories, results, strict=True)
         for (table, key, _), history, result in sorted(outcomes, key=lambda one: one[0][2] is not None):
             table_id = table.written_id
-            written = PreviewBatch(table_id, None) if job.dry_run else data.writing(table_id, self._query)
+            written = PreviewBatch(table_id, None) if job.dry_run else data.writing(table_id, self.query)
             batch.add(data, written, table, key, history, result)
             written.commit(job=partial(self._last_effects, batch))
-            self._fibers.maybe_yield()
+            self.fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
-        self._check()
-        self._job.row = replace(
-            self._job.row, kept=listed, more_kept=len(kept) - len(listed), divided_queries=len(divided) or UNSET
+        self.check()
+        self.job.row = replace(
+            self.job.row, kept=listed, more_kept=len(kept) - len(listed), divided_queries=len(divided) or UNSET
         )
         batch.done = max(job.done or (0, ""), (chunks[-1].table_id, chunks[-1].keys[-1].hex()))
         return batch
 
     def _last_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
         effects = self._job_effects(batch, catalog)
-        self._job.disable_cancel()
+        self.job.disable_cancel()
         return effects
 
     def _find_violations(
@@ -135,12 +135,12 @@ class AtomicUndo(RowUndo):
         """Returns the positions of the results that constraints refuse, and records them as conflicts."""
         changed: dict[int, dict[bytes, int]] = {}  # positions by table ID and key
         for at, (table, key, now) in enumerate(rows):
-            if results[at].row != now and self._job.row.into is None:
+            if results[at].row != now and self.job.row.into is None:
                 changed.setdefault(table.live.table_id, {})[key] = at
         refused = []
         for table_id, positions in changed.items():
             new_rows = {key: results[at].row for key, at in positions.items()}
-            for key, error in self._data.previewing(table_id).refusals(new_rows, self._fibers.maybe_yield).items():
+            for key, error in self.data.previewing(table_id).refusals(new_rows, self.fibers.maybe_yield).items():
                 table, row = rows[positions[key]][0], new_rows[key]
                 assert row is not None  # a deletion violates nothing
                 batch.add_conflict(table, violation_sample(table.name, row, error))
@@ -156,14 +156,14 @@ class PreferablyAtomicUndo(AtomicUndo):
 
     def _undo_all(self) -> None:
         taken: list[ReceivedChunk] = []
-        if self._job.row.done is None:
+        if self.job.row.done is None:
             with suppress(TooLarge, ReqlResourceLimitError):
-                self._take_all(iter(self._source.take, None), taken)
+                self._take_all(iter(self.source.take, None), taken)
                 return self._undo_atomically(taken)
-        self._job.row = replace(self._job.row, holds_rows=True)
-        rest = chain(taken, () if self._has_taken_all else iter(self._source.take, None))
+        self.job.row = replace(self.job.row, holds_rows=True)
+        rest = chain(taken, () if self._has_taken_all else iter(self.source.take, None))
         self._take_all(self._undo_plain_rows(rest), held := list[ReceivedChunk]())
-        self._job.row = replace(self._job.row, holds_rows=UNSET)
+        self.job.row = replace(self.job.row, holds_rows=UNSET)
         self._undo_atomically(held)
 
     def _pending_keys(self) -> dict[int, bytes]:
@@ -171,7 +171,7 @@ class PreferablyAtomicUndo(AtomicUndo):
 
     def _undo_plain_rows(self, chunks: Iterable[ReceivedChunk]) -> Iterator[ReceivedChunk]:
         """Undoes the rows that no atomic query wrote, and yields the others."""
-        done = self._job.row.done or (0, "")  # a resumed undo receives all rows again
+        done = self.job.row.done or (0, "")  # a resumed undo receives all rows again
         for chunk in chunks:
             has_units = [bool(units_of(decode_history(row))) for row in chunk.rows]
             is_pending = [

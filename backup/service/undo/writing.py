@@ -8,7 +8,7 @@ Write hooks do not run, since they would alter the old values; `check_table_perm
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from time import thread_time
 from typing import Final, NamedTuple
@@ -149,6 +149,7 @@ class UndoBatch:
         return replace(self.totals.applied_to(job), done=self.done, attempt=1)
 
 
+@dataclass(eq=False, repr=False)
 class RowUndo:
     """One undo. Must run in a fiber.
 
@@ -158,50 +159,41 @@ class RowUndo:
         conflicts: receives all conflicts.
     """
 
-    def __init__(
-        self,
-        data: PipelinedData,
-        fibers: Fibers,
-        *,
-        source: UndoInput,
-        job: Job[UndoJob],
-        query: WritingQuery,
-        check: Callable[[], None],
-        on_rows: Callable[[int], None],
-        conflicts: ConflictFile | None,
-    ) -> None:
-        self._data = data
-        self._fibers = fibers
-        self._source = source
-        self._job = job
-        self._query = query
-        self._check = check
-        self._on_rows = on_rows
-        self._conflicts = conflicts
+    data: PipelinedData
+    fibers: Fibers
+    _: KW_ONLY
+    source: UndoInput
+    job: Job[UndoJob]
+    query: WritingQuery
+    check: Callable[[], None]
+    on_rows: Callable[[int], None]
+    conflicts: ConflictFile | None
+
+    def __post_init__(self) -> None:
         self._preview: tuple[int, PreviewBatch] | None = None  # with its table ID
-        is_resumed = job.row.done is not None  # it does not see the earlier rows
-        self._unmatched_fields = set() if is_resumed else {*job.row.overwrite, *job.row.delta} - {EVERYTHING}
-        self._fields = job.row.field_selection
+        is_resumed = self.job.row.done is not None  # it does not see the earlier rows
+        self._unmatched_fields = set() if is_resumed else {*self.job.row.overwrite, *self.job.row.delta} - {EVERYTHING}
+        self._fields = self.job.row.field_selection
         self._unmatched_selection = ALL_FIELDS if is_resumed else self._fields
         self._written = WrittenValues(is_resumed)
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
-        row = self._job.row
+        row = self.job.row
         if row.dry_run:
-            self._make_into(self._data.catalog, lambda: 0)  # to fail where the real undo would
+            self._make_into(self.data.catalog, lambda: 0)  # to fail where the real undo would
         elif row.undo is None:
-            self._data.change_catalog(self._begin, self._query)
-            self._job.row = replace(self._job.row, undo=str(QueryId(self._query.entry, self._query.position)))
+            self.data.change_catalog(self._begin, self.query)
+            self.job.row = replace(self.job.row, undo=str(QueryId(self.query.entry, self.query.position)))
         else:
             name = QueryId.parse(row.undo)
-            self._query.began(name.entry, name.position)
+            self.query.began(name.entry, name.position)
         self._undo_all()
-        row = with_omissions(self._job.row, self._unmatched_fields, self._unmatched_selection)
-        self._job.row = replace(row, written_values=list(self._written.most_frequent()))
+        row = with_omissions(self.job.row, self._unmatched_fields, self._unmatched_selection)
+        self.job.row = replace(row, written_values=list(self._written.most_frequent()))
 
     def _undo_all(self) -> None:
-        self._undo_in_batches(iter(self._source.take, None))
+        self._undo_in_batches(iter(self.source.take, None))
 
     def _undo_in_batches(self, chunks: Iterable[ReceivedChunk]) -> None:
         for chunk in chunks:
@@ -210,55 +202,55 @@ class RowUndo:
                 try:
                     begin = self._undo_rows(chunk, begin)
                 except Overloaded:
-                    pause(self._fibers, POLL_S)
-                self._on_rows(self._job.row.rows)
-                self._fibers.maybe_yield()
+                    pause(self.fibers, POLL_S)
+                self.on_rows(self.job.row.rows)
+                self.fibers.maybe_yield()
 
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         """Builds the undo's first entry, which determines its query ID."""
-        self._check()  # it may have been cancelled while it waited for the catalog
+        self.check()  # it may have been cancelled while it waited for the catalog
         made = self._make_into(catalog, allocate_id)
-        if self._job.row.into is not None:
-            self._job.row = replace(self._job.row, into_from=next(iter(self._source.tables.values())).uuid)
-        made += pause_effects(current_tables(catalog, self._source.expired))
-        return [*self._job.record(self._job.row, catalog), *made], None
+        if self.job.row.into is not None:
+            self.job.row = replace(self.job.row, into_from=next(iter(self.source.tables.values())).uuid)
+        made += pause_effects(current_tables(catalog, self.source.expired))
+        return [*self.job.record(self.job.row, catalog), *made], None
 
     def _make_into(self, catalog: Catalog, allocate_id: Callable[[], int]) -> list[Effect]:
-        row = self._job.row
+        row = self.job.row
         if row.into is None:
             return []
         tables = {
-            self._source.successors.get(past_table.uuid, past_table.uuid): past_table
-            for past_table in self._source.tables.values()
+            self.source.successors.get(past_table.uuid, past_table.uuid): past_table
+            for past_table in self.source.tables.values()
         }
-        past_tables, now = self._source.tables, self._data.applied_index
+        past_tables, now = self.source.tables, self.data.applied_index
         read = {table_id: past_table.uuid for table_id, past_table in past_tables.items()}
         read |= {table.table_id: table.uuid for table in current_tables(catalog, past_tables.values())}
         sources = [Source.of(table_id, uuid, now, now) for table_id, uuid in read.items()]
         return create_into_table(
-            catalog, allocate_id, row.into, tables.values(), row.requested_by, self._data.count, sources
+            catalog, allocate_id, row.into, tables.values(), row.requested_by, self.data.count, sources
         )
 
     def _catch_up(self) -> None:
-        self._source.later.catch_up(self._pending_keys(), self._fibers.maybe_yield)
+        self.source.later.catch_up(self._pending_keys(), self.fibers.maybe_yield)
 
     def _pending_keys(self) -> dict[int, bytes]:
         """For each present table, the key after which its rows are still to be undone."""
-        successors, done = self._source.successors, self._job.row.done
+        successors, done = self.source.successors, self.job.row.done
         pending = {
             successors[past_table.uuid]: b""
-            for past_table in self._source.tables.values()
+            for past_table in self.source.tables.values()
             if past_table.uuid in successors
         }
-        current = None if done is None else self._source.tables.get(done[0])
-        if done and current and current_table(self._data.catalog, current) and current.uuid in successors:
+        current = None if done is None else self.source.tables.get(done[0])
+        if done and current and current_table(self.data.catalog, current) and current.uuid in successors:
             pending[successors[current.uuid]] = bytes.fromhex(done[1])
         return pending
 
     def _undo_rows(self, chunk: ReceivedChunk, begin: int) -> int:
         """Undoes rows from index `begin` on, and returns the index that it reached in one time slice."""
         rows = self._open(chunk)
-        data, job = self._data, self._job.row
+        data, job = self.data, self.job.row
         batch = UndoBatch(job)
         table = self._table_of(chunk, batch, len(chunk.keys) - begin)
         end = len(chunk.keys) if table is None else begin
@@ -270,7 +262,7 @@ class RowUndo:
                     undone = undo_row(history, job.overwrite, job.delta, self._fields)
                     batch.add(data, rows, table, key, history, undone)
                 end += 1
-                if not end % TIME_CHECK_ROWS and budget.is_spent(self._fibers.run_s()):
+                if not end % TIME_CHECK_ROWS and budget.is_spent(self.fibers.run_s()):
                     break
         batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
         if rows is not None:
@@ -283,15 +275,15 @@ class RowUndo:
 
         def prepare() -> None:
             self._catch_up()
-            self._check()
+            self.check()
 
-        while (table := self._table_of(chunk, UndoBatch(self._job.row), 0)) is not None:
+        while (table := self._table_of(chunk, UndoBatch(self.job.row), 0)) is not None:
             try:
-                if not self._job.row.dry_run:
-                    return self._data.writing(table.written_id, self._query, prepare)
+                if not self.job.row.dry_run:
+                    return self.data.writing(table.written_id, self.query, prepare)
                 rows = self._preview_batch(table)
             except TableDropped:
-                self._data.confirm()  # until the catalog shows what became of the table
+                self.data.confirm()  # until the catalog shows what became of the table
                 continue
             prepare()
             return rows
@@ -300,35 +292,35 @@ class RowUndo:
 
     def _preview_batch(self, table: UndoneTable) -> RowBatch:
         """Returns the batch of a dry run. It knows the unique keys of the earlier ones, since they were not written."""
-        job, table_id = self._job.row, table.live.table_id
+        job, table_id = self.job.row, table.live.table_id
         if job.into is not None:
             return PreviewBatch(table_id, None)  # the new table has no constraint
         if self._preview is not None and self._preview[0] == table_id:
             if self._preview[1].memory_bytes < MAX_PREVIEW_BYTES:
                 return self._preview[1]
-            self._job.row = replace(job, warnings=list(dict.fromkeys([*job.warnings, PREVIEW_WARNING])))
-        self._preview = table_id, self._data.previewing(table_id)
+            self.job.row = replace(job, warnings=list(dict.fromkeys([*job.warnings, PREVIEW_WARNING])))
+        self._preview = table_id, self.data.previewing(table_id)
         return self._preview[1]
 
     def _table_of(self, chunk: ReceivedChunk, batch: UndoBatch, rows: int) -> UndoneTable | None:
         """Returns the table that a chunk belongs to now. If there is none, counts `rows` as skipped."""
-        past_table = self._source.tables[chunk.table_id]
-        table = current_table(self._data.catalog, past_table)
+        past_table = self.source.tables[chunk.table_id]
+        table = current_table(self.data.catalog, past_table)
         if table is None:
-            record = TABLE_RECORDS.get(self._data.catalog, str(chunk.table_id))  # it has the name for an undrop
+            record = TABLE_RECORDS.get(self.data.catalog, str(chunk.table_id))  # it has the name for an undrop
             batch.totals.count_skipped(record.name if record and record.names else str(past_table.name), rows)
             return None
-        name = str(name_of(self._data.catalog, table))
-        if table.table_id != self._source.successors.get(past_table.uuid):
+        name = str(name_of(self.data.catalog, table))
+        if table.table_id != self.source.successors.get(past_table.uuid):
             raise RewindError(f"Table {name} was restored while the undo ran.", "Run the undo again.")
-        return UndoneTable(table, name, None if self._job.row.dry_run else self._into(past_table))
+        return UndoneTable(table, name, None if self.job.row.dry_run else self._into(past_table))
 
     def _history(self, table: UndoneTable, key: bytes, encoded: bytes, now: bytes | None) -> RowHistory:
         """Extends the history that the worker sent up to the row `now`."""
         history = decode_history(encoded)
         if self._unmatched_fields:
             self._unmatched_fields = history.untouched(self._unmatched_fields)
-        self._source.later.extend(table.live.table_id, key, history)
+        self.source.later.extend(table.live.table_id, key, history)
         history.replace(now)
         if not self._unmatched_selection.is_everything:
             self._unmatched_selection = history.unmatched(self._unmatched_selection)
@@ -336,30 +328,30 @@ class RowUndo:
 
     def _selects(self, batch: UndoBatch, table_id: int, table: UndoneTable, key: bytes, history: RowHistory) -> bool:
         """Whether a row is the selected customer's alone, from before the targeted writes until now."""
-        if self._source.matchers is None:
+        if self.source.matchers is None:
             return True
-        ownership = history.ownership and history.ownership | self._source.matchers[table_id].ownership(history.row)
+        ownership = history.ownership and history.ownership | self.source.matchers[table_id].ownership(history.row)
         if ownership is Ownership.MOVED:
             batch.totals.count_moved(table.name, key)
         return ownership is Ownership.SELECTED
 
     def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
         reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET
-        return self._job.record(replace(batch.applied_to(self._job.row), reverted=reverted), catalog)
+        return self.job.record(replace(batch.applied_to(self.job.row), reverted=reverted), catalog)
 
     def _finish(self, batch: UndoBatch) -> None:
         """Publishes the outcome of a batch that was committed."""
-        self._job.row = batch.applied_to(self._job.row)
+        self.job.row = batch.applied_to(self.job.row)
         self._written.add(batch.totals.written)
-        if self._conflicts is not None:
+        if self.conflicts is not None:
             for table_uuid, conflicts in batch.conflicts.items():
-                self._conflicts.append(table_uuid, conflicts)
+                self.conflicts.append(table_uuid, conflicts)
 
     def _into(self, past_table: WrittenTable) -> Table | None:
-        row = self._job.row
+        row = self.job.row
         if row.into is None:
             return None
-        return get_into_table(self._data.catalog, row.into, past_table.primary_key, row.requested_by)
+        return get_into_table(self.data.catalog, row.into, past_table.primary_key, row.requested_by)
 
 
 def change_kind(now: bytes | None, new_row: bytes | None) -> str:

@@ -6,6 +6,7 @@ segment is damaged; afterwards, on the merged segment if their listing is old (`
 """
 
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
@@ -33,34 +34,28 @@ class HistoryMismatch(UnfitArchive):
     """The vault holds a different log history from this server's."""
 
 
+@dataclass(eq=False, repr=False)
 class Compactor:
     """Compacts the log of one vault. All methods block."""
 
-    def __init__(
-        self,
-        vault: WritableVault,
-        listing: SegmentListing,
-        guard: WriteGuard,
-        filters: FilterWriter,
-        cluster_id: str,
-        seconds: MonotonicClock,
-    ) -> None:
-        self._vault = vault
-        self._listing = listing
-        self._guard = guard
-        self._filters = filters
-        self._cluster_id = cluster_id
-        self._seconds = seconds
-        self._parts = _CoveredParts(listing, guard, seconds, merge_again=self._merge)
+    vault: WritableVault
+    listing: SegmentListing
+    guard: WriteGuard
+    filters: FilterWriter
+    cluster_id: str
+    seconds: MonotonicClock
+
+    def __post_init__(self) -> None:
+        self._parts = _CoveredParts(self.listing, self.guard, self.seconds, merge_again=self._merge)
         self._oversized: set[SliceName] = set()  # small in the vault, but too large in memory to be merged again
         self._rejected: set[str] = set()  # names of merges that must not be made
 
     def compact(self, last_index: float, should_yield: Callable[[], bool]) -> SliceName | None:
         """Does what is due among the segments up to an entry. Returns the last segment that it merged, if any."""
-        until_s, merged = self._seconds() + ROUND_S, None
+        until_s, merged = self.seconds() + ROUND_S, None
 
         def should_stop() -> bool:
-            return self._listing.is_invalid or self._seconds() >= until_s or should_yield()
+            return self.listing.is_invalid or self.seconds() >= until_s or should_yield()
 
         self._parts.remove_due(self._usable(), should_stop)
         oversized_bytes = float("inf")  # once one is found, others of about its size are not even fetched
@@ -69,7 +64,7 @@ class Compactor:
             return is_large(segment) or segment in self._oversized or segment.stored_bytes >= oversized_bytes
 
         while True:
-            settled = self._listing.settled_index
+            settled = self.listing.settled_index
             segments = [one for one in self._usable() if settled <= one.last_index <= last_index]
             runs = find_runs(segments, is_final)
             groups = [group for run in runs for group in due_merges(run)]
@@ -87,8 +82,8 @@ class Compactor:
                     break
 
     def _usable(self) -> list[SliceName]:
-        unreadable = self._listing.damaged | self._listing.undecryptable
-        segments = [one for one in self._listing.segments() if not is_truncated(one)]
+        unreadable = self.listing.damaged | self.listing.undecryptable
+        segments = [one for one in self.listing.segments() if not is_truncated(one)]
         return [one for one in segments if one.name not in unreadable] if unreadable else segments
 
     def _settle(self, runs: list[Run], newest: list[SliceName]) -> None:
@@ -96,21 +91,21 @@ class Compactor:
         waiting = [run for run in runs if self._parts.may_remove(chain(*run.parts.values()))]
         growing = [run for run in runs[-1:] if not run.is_closed]
         unsettled = [*(run.segments[0] for run in waiting + growing), *self._parts.waiting, *newest]
-        index = min((one.first_index for one in unsettled), default=self._listing.settled_index)
-        self._listing.settled_index = index
+        index = min((one.first_index for one in unsettled), default=self.listing.settled_index)
+        self.listing.settled_index = index
         self._oversized = {one for one in self._oversized if one.last_index >= index}
 
     # -- merging
 
     def _merge(self, group: Sequence[SliceName]) -> SliceName | None:
         """Merges as many of the first segments as fit in memory. Returns None if one must be left out."""
-        if not self._vault.exists(group[0].name):  # expired, oldest first; its copy in memory must not bring it back
-            self._listing.invalidate()
+        if not self.vault.exists(group[0].name):  # expired, oldest first; its copy in memory must not bring it back
+            self.listing.invalidate()
             return None
         parts: list[ArchivedSegment] = []
         size = 0
         for segment in group:
-            part = self._listing.take(segment)
+            part = self.listing.take(segment)
             if part is None:
                 return None
             part_size = sum(len(data) + ENTRY_BYTES for _, _, _, data in part.entries)
@@ -121,12 +116,12 @@ class Compactor:
                 break
             parts.append(part)
             size += part_size
-        if any(part.cluster_id != self._cluster_id for part in parts):
-            raise HistoryMismatch(f"The vault {self._vault.url} holds segments of another cluster's log.")
+        if any(part.cluster_id != self.cluster_id for part in parts):
+            raise HistoryMismatch(f"The vault {self.vault.url} holds segments of another cluster's log.")
         name = merged_name(group[: len(parts)]).name
         # raft_term never decreases, so otherwise two servers wrote these (see `histories`).
         is_one_log = all(after.entries[0][1] >= before.entries[-1][1] for before, after in pairwise(parts))
-        if not is_one_log or name in self._listing.undecryptable:
+        if not is_one_log or name in self.listing.undecryptable:
             self._rejected.add(merged_name(group).name)
             return None
         merged = self._store(group[: len(parts)], [entry for part in parts for entry in part.entries])
@@ -135,20 +130,20 @@ class Compactor:
         return merged
 
     def _store(self, group: Sequence[SliceName], entries: list[StoredEntry]) -> SliceName:
-        merged, vault = merged_name(group), self._vault
-        content = ArchivedSegment(self._cluster_id, entries)
+        merged, vault = merged_name(group), self.vault
+        content = ArchivedSegment(self.cluster_id, entries)
         sealed = seal(merged.name, encode_segment(content), vault.keyring, vault.level, is_log=True)
-        self._guard.verify()
-        if self._listing.has(merged):
-            self._listing.delete([merged])  # it is damaged, or its parts would not have been chosen
+        self.guard.verify()
+        if self.listing.has(merged):
+            self.listing.delete([merged])  # it is damaged, or its parts would not have been chosen
         try:
             vault.put_stored(merged.name, sealed.stored, is_new=True)
         except (VaultUnavailable, UnfitArchive) as error:
-            self._listing.invalidate()  # it may exist now, or someone else has written it
+            self.listing.invalidate()  # it may exist now, or someone else has written it
             raise VaultUnavailable(f"Could not store a merged segment. {error}") from error
         self._parts.on_merged(merged, sealed.sha256, group)
-        merged = self._listing.add(merged, sealed.stored, is_final=len(sealed.stored) >= LARGE_BYTES)
-        self._filters.write(merged, content)
+        merged = self.listing.add(merged, sealed.stored, is_final=len(sealed.stored) >= LARGE_BYTES)
+        self.filters.write(merged, content)
         return merged
 
 
@@ -159,30 +154,26 @@ class _OwnMerge(NamedTuple):
     parts: frozenset[SliceName]
 
 
+@dataclass(eq=False, repr=False)
 class _CoveredParts:
     """Deletes the segments that a merged one covers. `merge_again` replaces a damaged cover from its parts.
 
     A part waits for REMOVAL_DELAY_S. It is then deleted if its cover holds its entries, and kept if they differ.
     """
 
-    def __init__(
-        self,
-        listing: SegmentListing,
-        guard: WriteGuard,
-        seconds: MonotonicClock,
-        merge_again: Callable[[Sequence[SliceName]], object],
-    ) -> None:
-        self._listing = listing
-        self._guard = guard
-        self._seconds = seconds
-        self._merge_again = merge_again
+    listing: SegmentListing
+    guard: WriteGuard
+    seconds: MonotonicClock
+    merge_again: Callable[[Sequence[SliceName]], object]
+
+    def __post_init__(self) -> None:
         self.waiting: dict[SliceName, float] = {}  # with the time at which each was first seen to be covered
         self._kept: set[SliceName] = set()
         self._own: dict[str, _OwnMerge] = {}  # by the name of the cover
 
     def on_merged(self, cover: SliceName, sha256: str, parts: Sequence[SliceName]) -> None:
         self._own[cover.name] = _OwnMerge(sha256, frozenset(parts))
-        self.waiting |= dict.fromkeys(parts, self._seconds())
+        self.waiting |= dict.fromkeys(parts, self.seconds())
 
     def may_remove(self, parts: Iterable[SliceName]) -> bool:
         """Whether any of these parts may still be deleted."""
@@ -190,7 +181,7 @@ class _CoveredParts:
 
     def remove_due(self, segments: list[SliceName], should_stop: Callable[[], bool]) -> None:
         """Forgets what is no longer among the vault's `segments`, and deletes the parts that have waited."""
-        now_s = self._seconds()
+        now_s = self.seconds()
         groups = [(cover, parts) for cover, parts in group_by_cover(segments) if parts]
         covered = [part for _, parts in groups for part in parts]
         self._kept.intersection_update(covered)
@@ -202,24 +193,24 @@ class _CoveredParts:
                 self._remove_covered(cover, due)
 
     def _remove_covered(self, cover: SliceName, parts: list[SliceName]) -> None:
-        stored = self._listing.fetch(cover)
-        content = None if stored is None else self._listing.decode_if_intact(cover, stored)
+        stored = self.listing.fetch(cover)
+        content = None if stored is None else self.listing.decode_if_intact(cover, stored)
         if stored is None or content is None:  # the parts are the only readable copy
-            if cover.name in self._listing.damaged and _add_up_to(parts, cover):
-                self._merge_again(parts)
+            if cover.name in self.listing.damaged and _add_up_to(parts, cover):
+                self.merge_again(parts)
             return
         own = self._own.get(cover.name)
         known = own.parts if own is not None and own.sha256 == digest(stored) else ()
         held = [part for part in parts if part in known or self._is_held_by(part, content)]
         if held:
-            self._guard.verify()
-            self._listing.delete(held)
+            self.guard.verify()
+            self.listing.delete(held)
         for part in held:
             self.waiting.pop(part, None)
 
     def _is_held_by(self, segment: SliceName, cover: ArchivedSegment) -> bool:
         """Compares a part with its merged segment. One that differs came from another server and is kept."""
-        part = self._listing.read_if_intact(segment)
+        part = self.listing.read_if_intact(segment)
         if part is None:
             return False
         start = segment.first_index - cover.entries[0][0]

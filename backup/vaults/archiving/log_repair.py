@@ -1,6 +1,7 @@
 """Repairs a vault's log from the WAL: fills gaps, replaces damaged segments, and deletes those of a former writer."""
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.backup.vaults.archiving.segment_listing import MAX_LATE_WRITE_MS, SegmentListing
@@ -17,24 +18,18 @@ from rewinddb.wal.record import Record
 COMPARED_BYTES: Final = 16 << 20
 
 
+@dataclass(eq=False, repr=False)
 class LogRepair:
     """All methods block."""
 
-    def __init__(
-        self,
-        vault: WritableVault,
-        listing: SegmentListing,
-        guard: WriteGuard,
-        tail: LogTail,
-        cluster_id: str,
-        slice_bytes: int,
-    ) -> None:
-        self._vault = vault
-        self._listing = listing
-        self._guard = guard
-        self._tail = tail
-        self._cluster_id = cluster_id
-        self._slice_bytes = slice_bytes
+    vault: WritableVault
+    listing: SegmentListing
+    guard: WriteGuard
+    tail: LogTail
+    cluster_id: str
+    slice_bytes: int
+
+    def __post_init__(self) -> None:
         self._not_late: set[str] = set()  # overlapping segments that were checked and are kept
 
     def repair_next(self, known: Known, shipped_index: int) -> SliceName | None:
@@ -42,24 +37,24 @@ class LogRepair:
 
         Returns the new segment, or None if nothing more can be repaired.
         """
-        segments, damaged = [], self._listing.damaged
-        for segment in self._listing.segments():
+        segments, damaged = [], self.listing.damaged
+        for segment in self.listing.segments():
             is_suspect = is_truncated(segment) or (bool(damaged) and segment.name in damaged)
-            if not is_suspect or self._listing.read_if_intact(segment) is not None:
+            if not is_suspect or self.listing.read_if_intact(segment) is not None:
                 segments.append(segment)
             elif known.first_index <= segment.first_index and segment.last_index <= shipped_index:
-                self._guard.verify()
-                self._listing.delete([segment])
+                self.guard.verify()
+                self.listing.delete([segment])
         for before, first, last in gaps_between(segments):
             if known.first_index <= last <= shipped_index:
                 missing = known._replace(last_index=last)
-                records = self._tail.read(max(first, known.first_index), missing, self._slice_bytes)
-                segment, stored = seal_records(self._vault, self._cluster_id, records, before.last_ms)
-                self._guard.verify()
-                store_segment(self._vault, segment, stored)
-                self._vault.discard(f"{DAMAGED}/{segment.name}")
-                self._listing.add(segment, stored)
-                self._listing.settled_index = 0  # its neighbors can be merged now
+                records = self.tail.read(max(first, known.first_index), missing, self.slice_bytes)
+                segment, stored = seal_records(self.vault, self.cluster_id, records, before.last_ms)
+                self.guard.verify()
+                store_segment(self.vault, segment, stored)
+                self.vault.discard(f"{DAMAGED}/{segment.name}")
+                self.listing.add(segment, stored)
+                self.listing.settled_index = 0  # its neighbors can be merged now
                 return segment
         return None
 
@@ -70,7 +65,7 @@ class LogRepair:
         log, and the vault also holds this server's version of the entry. Older segments belong to another history and
         are kept.
         """
-        segments = self._listing.segments()
+        segments = self.listing.segments()
         newest_ms = max((one.last_ms for one in segments), default=0)
         found = []
         for group in conflicting_groups(segments):
@@ -78,8 +73,8 @@ class LogRepair:
                 if one.last_ms < newest_ms - MAX_LATE_WRITE_MS or one.name in self._not_late:
                     continue
                 if self._is_late(one, group, known):
-                    self._guard.verify()
-                    self._listing.delete([one])
+                    self.guard.verify()
+                    self.listing.delete([one])
                     found.append(one)
                 elif one.last_index <= known.last_index:  # otherwise its last entries are yet to be compared
                     self._not_late.add(one.name)
@@ -87,10 +82,10 @@ class LogRepair:
 
     def _is_late(self, suspect: SliceName, group: Iterable[SliceName], known: Known) -> bool:
         first, last = max(suspect.first_index, known.first_index), min(suspect.last_index, known.last_index)
-        part = self._listing.read_if_intact(suspect) if first <= last else None
-        if part is None or part.cluster_id != self._cluster_id:
+        part = self.listing.read_if_intact(suspect) if first <= last else None
+        if part is None or part.cluster_id != self.cluster_id:
             return False
-        local = {one.log_index: one for one in self._tail.read(first, known._replace(last_index=last), COMPARED_BYTES)}
+        local = {one.log_index: one for one in self.tail.read(first, known._replace(last_index=last), COMPARED_BYTES)}
         for index, raft_term, _, data in part.entries:
             own = local.get(index)
             if own is not None and (own.raft_term, own.payload) != (raft_term, data):
@@ -99,7 +94,7 @@ class LogRepair:
         return False
 
     def _has(self, segment: SliceName, record: Record) -> bool:
-        part = self._listing.read_if_intact(segment)
+        part = self.listing.read_if_intact(segment)
         if part is None:
             return False
         _, raft_term, _, data = part.entries[record.log_index - segment.first_index]

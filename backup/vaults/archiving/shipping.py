@@ -65,6 +65,7 @@ class ShippedSegment:
     stored_bytes: int
 
 
+@dataclass(eq=False, repr=False)
 class Shipper:
     """Archives the log to one vault. All methods block.
 
@@ -78,34 +79,29 @@ class Shipper:
         repair_tail: reads the WAL for `mend` and `remove_late`, if they run in another thread.
     """
 
-    def __init__(
-        self,
-        vault: WritableVault,
-        tail: LogTail,
-        cluster_id: str,
-        clock_ms: Callable[[], int],
-        seconds: MonotonicClock,
-        slice_bytes: int = SEGMENT_BYTES,
-        lease: WriterLease | None = None,
-        repair_tail: LogTail | None = None,
-    ) -> None:
-        self._vault = vault
-        self._tail = tail
-        self._cluster_id = cluster_id
-        self._clock_ms = clock_ms
-        self._slice_bytes = slice_bytes
-        self._guard = guard = WriteGuard(vault, lease)
-        self._listing = listing = SegmentListing(vault, seconds)
-        self._filters = FilterWriter(vault, listing, guard)
-        self._compactor = Compactor(vault, listing, guard, self._filters, cluster_id, seconds)
-        self._repair = LogRepair(vault, listing, guard, repair_tail or tail, cluster_id, slice_bytes)
+    vault: WritableVault
+    tail: LogTail
+    cluster_id: str
+    clock_ms: Callable[[], int]
+    seconds: MonotonicClock
+    slice_bytes: int = SEGMENT_BYTES
+    lease: WriterLease | None = None
+    repair_tail: LogTail | None = None
+
+    def __post_init__(self) -> None:
+        self._guard = guard = WriteGuard(self.vault, self.lease)
+        self._listing = listing = SegmentListing(self.vault, self.seconds)
+        self._filters = FilterWriter(self.vault, listing, guard)
+        self._compactor = Compactor(self.vault, listing, guard, self._filters, self.cluster_id, self.seconds)
+        self._repair = LogRepair(
+            self.vault, listing, guard, self.repair_tail or self.tail, self.cluster_id, self.slice_bytes
+        )
         self._in_flight: tuple[SliceName, bytes] | None = None  # sealed, and possibly stored already
         self.last_mark: IdleMark | None = None
         self._damaged: list[SliceName] = []  # segments at the end, to write again
         self._last: SliceName | None = None  # the segment that contains `shipped_index`
         self._has_begun = False
         self._is_in_doubt = True  # the vault's end may differ from what this process wrote
-        self._lease = lease
         self._mark_refusal = self._log_refusal = ""  # why the store did not delete the last of these objects
         self._refused_listing = 0  # `full_listings` at the time of `_log_refusal`
         self._has_old_marks = self._has_skipped_merges = False
@@ -120,7 +116,7 @@ class Shipper:
     @property
     def _token_refusal(self) -> str:
         """Each renewal of the lease shows whether the store deletes at all."""
-        return "" if self._lease is None else self._lease.deletion_refusal
+        return "" if self.lease is None else self.lease.deletion_refusal
 
     def begin(
         self, is_known: bool, start_after: int, known: Known, wrote: Callable[[int], bool] = lambda index: False
@@ -132,8 +128,8 @@ class Shipper:
         """
         if self._has_begun or self._listing.is_invalid:  # otherwise `remove_late` has just listed it
             self._listing.reload()
-        prepare_for_writing(self._vault, self._cluster_id, is_known, self._clock_ms(), self._listing.segments())
-        self._guard.label = self._vault.label()
+        prepare_for_writing(self.vault, self.cluster_id, is_known, self.clock_ms(), self._listing.segments())
+        self._guard.label = self.vault.label()
         self._listing.watch_for_late_writes()
         self._has_begun = self._is_in_doubt = True
         self._damaged.clear()
@@ -143,23 +139,23 @@ class Shipper:
             self._damaged.append(last)
             start_after = max(start_after, last.first_index - 1)
         else:  # what a successor has expired or purged here must not return
-            self.shipped_index = max(start_after, min(expired_index(self._vault), known.last_index))
+            self.shipped_index = max(start_after, min(expired_index(self.vault), known.last_index))
             return
         self._last, self.shipped_index, self.shipped_ms = last, last.last_index, last.last_ms
-        marks = list_marks(self._vault)
+        marks = list_marks(self.vault)
         self.last_mark, self._has_old_marks = marks[-1] if marks else None, len(marks) == MAX_MARKS
 
     def _can_resume_after(self, last: SliceName, known: Known, is_last_writer: bool) -> bool:
         """Whether archiving can resume after `last`. False if it is damaged and the WAL can replace all of it."""
         try:
-            archived = ArchivedLog(self._vault, self._listing.segments(), last)
+            archived = ArchivedLog(self.vault, self._listing.segments(), last)
         except UnknownKey:
             raise
         except UnfitArchive:
             if last.first_index < known.first_index or last.last_index > known.last_index:
                 raise
             return False
-        check_continues(archived, WalLog(self._tail, known), self._cluster_id, is_last_writer)
+        check_continues(archived, WalLog(self.tail, known), self.cluster_id, is_last_writer)
         return True
 
     def ship(self, known: Known, fetched: Sequence[Record] = ()) -> ShippedSegment | None:
@@ -171,17 +167,17 @@ class Shipper:
         if self._in_flight is None:
             first = self.shipped_index + 1
             is_fetched = fetched and all(record.log_index == at for at, record in enumerate(fetched, first))
-            records = fetched if is_fetched else self._tail.read(first, known, self._slice_bytes)
+            records = fetched if is_fetched else self.tail.read(first, known, self.slice_bytes)
             if not records:
                 return None
-            self._in_flight = seal_records(self._vault, self._cluster_id, records, self.shipped_ms)
+            self._in_flight = seal_records(self.vault, self.cluster_id, records, self.shipped_ms)
         segment, stored = self._in_flight
         self._check_before_write(RENEW_INTERVAL_S)
         is_new, self._is_in_doubt = not self._is_in_doubt, True  # until this attempt has succeeded
         if self._damaged:
             self._listing.delete(self._damaged)
             self._damaged.clear()
-        store_segment(self._vault, segment, stored, is_new)
+        store_segment(self.vault, segment, stored, is_new)
         self._is_in_doubt = not self._guard.check(IDLE_RENEW_INTERVAL_S)
         self._in_flight = None
         if is_large(sized := self._listing.add(segment, stored)):
@@ -194,13 +190,13 @@ class Shipper:
         if not self._guard.check(max_token_age_s):
             self._is_in_doubt = True
         last = self._last
-        if last is None or not (self._is_in_doubt or self._vault.traits.is_local) or self._vault.exists(last.name):
+        if last is None or not (self._is_in_doubt or self.vault.traits.is_local) or self.vault.exists(last.name):
             return
-        merged = [one for one in _holders(self._listing.segments(), last.last_index) if self._vault.exists(one.name)]
-        merged = merged or _holders(list_segments(self._vault), last.last_index)
+        merged = [one for one in _holders(self._listing.segments(), last.last_index) if self.vault.exists(one.name)]
+        merged = merged or _holders(list_segments(self.vault), last.last_index)
         if not merged:
             self._in_flight = None
-            raise LastSegmentMissing(self._vault, last.last_index)
+            raise LastSegmentMissing(self.vault, last.last_index)
         self._last = merged[0]
 
     def skip_to(self, first_index: int) -> None:
@@ -216,12 +212,12 @@ class Shipper:
         mark, before = IdleMark(index, time_ms), self.last_mark
         if index != self.shipped_index or not index or before == mark:
             return False
-        self._check_before_write(RENEW_INTERVAL_S if self._vault.traits.is_local else IDLE_RENEW_INTERVAL_S)
+        self._check_before_write(RENEW_INTERVAL_S if self.vault.traits.is_local else IDLE_RENEW_INTERVAL_S)
         name = mark_name(mark)
-        self._vault.put_stored(name, seal(name, b"", self._vault.keyring).stored, sync_directory=True, is_new=True)
+        self.vault.put_stored(name, seal(name, b"", self.vault.keyring).stored, sync_directory=True, is_new=True)
         self.last_mark, self._is_in_doubt = mark, self._in_flight is not None
         if before is not None:
-            self._mark_refusal = self._token_refusal or self._vault.discard(mark_name(before))
+            self._mark_refusal = self._token_refusal or self.vault.discard(mark_name(before))
             self._has_old_marks |= bool(self._mark_refusal)
         return True
 
@@ -263,7 +259,7 @@ class Shipper:
 
     def _remove_old_marks(self) -> None:
         if self._has_old_marks and not self._mark_refusal and (mark := self.last_mark) is not None:
-            self._vault.delete_many(name for name, _ in self._vault.names(MARKS) if name < mark_name(mark))
+            self.vault.delete_many(name for name, _ in self.vault.names(MARKS) if name < mark_name(mark))
             self._has_old_marks = False
 
     def _refresh(self) -> None:

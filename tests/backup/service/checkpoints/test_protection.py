@@ -74,7 +74,7 @@ def test_shortage_gives_up_the_oldest_accident_first(server, caplog):
     overwrite(server, 6)
     full_bytes = server.checkpoints.size_bytes
     without_history = Levels.of(1_000_000).history + full_bytes * 2 // 3
-    server.checkpoints._disk = Disk(
+    server.checkpoints.disk = Disk(
         server.path, lambda path: Space(without_history - server.checkpoints.size_bytes, 1_000_000)
     )
     server.pass_time(60)

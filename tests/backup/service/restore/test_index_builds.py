@@ -132,8 +132,8 @@ def test_entries_are_not_reused_if_a_query_wrote_to_the_unfinished_table(dropped
     build = TableRestore._build_indexes
 
     def write_and_build(restore):
-        [table_id], data, key = restore._scratch.ids.values(), restore._data, primary_key_bytes(0)
-        batch = data.writing(table_id, restore._query)
+        [table_id], data, key = restore.scratch.ids.values(), restore.data, primary_key_bytes(0)
+        batch = data.writing(table_id, restore.query)
         batch.put(key, data.get_pending(table_id, key), b'{"id":0,"n":7}')
         batch.commit()
         build(restore)

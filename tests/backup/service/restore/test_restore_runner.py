@@ -208,7 +208,7 @@ def test_compactions_resume_when_worker_fails(server: Server) -> None:
     server.done.errback(WorkerFailed("a block is damaged"))
     assert not ended, "the fiber is still rolling back"
     with pytest.raises(WorkerFailed) as caught:
-        server.written._take()
+        server.written.take()
     server.writing.errback(caught.value)
     assert not server.are_paused
     assert isinstance(ended[0], RewindError) and "damaged" in str(ended[0])
@@ -293,9 +293,9 @@ def test_stall_timer_restarts_after_acknowledgment(server: Server) -> None:
     chunk = RowChunk(7, pack_rows(keys, rows), encode_rows(keys, rows), 1, 2)
     send_chunks(pipe, server.request.scratch, [chunk])
     server.clock.pump([1.0] * 200)
-    assert server.written._take().rows == rows
+    assert server.written.take().rows == rows
     with pytest.raises(WaitTimeout):
-        server.written._take()
+        server.written.take()
     server.clock.pump([1.0] * 59)
     assert not hasattr(server, "killed")
     server.clock.pump([1.0] * 3)
@@ -349,8 +349,8 @@ def test_progress_and_result(server: Server) -> None:
         lambda: server.on_progress(Progress("log", 0, 0)),
         lambda: server.on_progress(Progress("log", 0, 0, percent=50)),
         lambda: server.on_event(RowsCounted(20)),
-        lambda: server.written._on_rows(5, 50),
-        lambda: server.written._on_rows(25, 250),
+        lambda: server.written.on_rows(5, 50),
+        lambda: server.written.on_rows(25, 250),
     ):
         step()
         shown.append(tuple(getattr(server.running.row, name) for name in ("percent", "rows", "bytes")))
@@ -404,7 +404,7 @@ def test_leftovers_are_dropped_once_after_regaining_leadership(
     server.runner.tick()
     server.begin()
     server.send_tables()
-    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written._scratch.uuid, "restoring_1"))
+    server.catalog.apply((int(Kind.CREATE_DATABASE), server.written.scratch.uuid, "restoring_1"))
     server.end()
     server.writing, server.tasks = Deferred(), 0
     for server.leads, sweeps in ((False, 0), (True, 1), (True, 1)):

@@ -202,7 +202,7 @@ class Restoring(TableRestore):
 
     def run(self) -> tuple[int, int]:
         written = self.write()
-        self.publish(self._job.row)
+        self.publish(self.job.row)
         return written
 
 

@@ -17,7 +17,7 @@ def release_on_request(module):
         return file if file.exists() else None
 
     def tick(self):
-        documents = self._server.documents
+        documents = self.server.documents
         if documents.is_leader() and not documents.catalog().kept and (file := request()):
             file.unlink()
         plain_tick(self)

@@ -7,7 +7,7 @@ def release_first(module):
     plain = module.TableRestore.publish
 
     def publish(self, row):
-        self._data.change_catalog(lambda catalog, allocate_id: (release_effects(catalog), None))
+        self.data.change_catalog(lambda catalog, allocate_id: (release_effects(catalog), None))
         return plain(self, row)
 
     module.TableRestore.publish = publish

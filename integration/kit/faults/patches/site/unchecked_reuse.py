@@ -5,7 +5,7 @@ def skip_last_check(module):
     plain = module.TableRestore.publish
 
     def publish(self, row):
-        module.pause(self._fibers, 0.3)
+        module.pause(self.fibers, 0.3)
         return plain(self, row)
 
     module.TableRestore.publish = publish
