@@ -35,93 +35,53 @@ NICENESS: Final = 10
 INTERACTIVE_NICENESS: Final = 4  # for interactive jobs that a user waits for
 LOW_LATENCY_NICENESS: Final = 1  # for light, latency-sensitive jobs
 
-JOBS: Final = {
-    "ship": "rewinddb.backup.vaults.archiving.archive_job",
-    "capture": "rewinddb.backup.vault_jobs",
-    "look": "rewinddb.backup.vault_jobs",
-    "find_deleted": "rewinddb.backup.vault_jobs",
-    "probe": "rewinddb.backup.vault_jobs",
-    "confirm_image": "rewinddb.backup.vault_jobs",
-    "check_access": "rewinddb.backup.vault_jobs",
-    "expire": "rewinddb.backup.vault_jobs",
-    "delete": "rewinddb.backup.vault_jobs",
-    "hold": "rewinddb.backup.vault_jobs",
-    "verify": "rewinddb.backup.vault_jobs",
-    "drill": "rewinddb.backup.vault_jobs",
-    "synthesise": "rewinddb.backup.vault_jobs",
-    "consolidate": "rewinddb.backup.vault_jobs",
-    "sync": "rewinddb.backup.vault_jobs",
-    "find_other_owner": "rewinddb.backup.service.declared.vault_jobs",
-    "try_bootstrap": "rewinddb.backup.service.declared.vault_jobs",
-    "read_fencing_claim": "rewinddb.backup.service.succession.vault_jobs",
-    "list_relatives": "rewinddb.backup.service.succession.vault_jobs",
-    "inspect_family": "rewinddb.backup.service.succession.vault_jobs",
-    "write_claims": "rewinddb.backup.service.succession.vault_jobs",
-    "store_claim": "rewinddb.backup.service.succession.vault_jobs",
-    "read_tables": "rewinddb.backup.recovery.queries.restore_jobs",
-    "find_versions": "rewinddb.backup.recovery.queries.restore_jobs",
-    "update_filters": "rewinddb.backup.service.checkpoints.key_filters",
-    "diff_targets": "rewinddb.backup.recovery.queries.restore_jobs",
-    "write_index_files": "rewinddb.backup.recovery.restore.index_jobs",
-    "count_older_writes": "rewinddb.backup.recovery.queries.unselected_writes",
-    "read_row_histories": "rewinddb.backup.recovery.queries.row_histories",
-    "read_catalog": "rewinddb.backup.service.time_travel.rebuild_jobs",
-    "find_rows": "rewinddb.backup.service.time_travel.rebuild_jobs",
-    "copy_log": "rewinddb.backup.service.time_travel.log_jobs",
-    "find_activity": "rewinddb.backup.recovery.queries.activity",
-    "find_writes": "rewinddb.backup.recovery.queries.write_search",
-    "follow": "rewinddb.migration.replication.worker.main",
-    "write_back": "rewinddb.migration.cutover.worker.reverse_replication",
-    "judge_replicas": "rewinddb.migration.source_jobs.worker.restore",
-    "restore_to_source": "rewinddb.migration.source_jobs.worker.restore",
-    "undo_at_source": "rewinddb.migration.source_jobs.worker.undo",
-    "delete_at_source": "rewinddb.migration.source_jobs.worker.deletion",
-    "rebuild_table": "rewinddb.backup.service.time_travel.rebuild_jobs",
-    "rebuild_all": "rewinddb.backup.service.time_travel.rebuild_jobs",
-    "find_tables": "rewinddb.backup.service.erasure.past_tables",
-    "find_keys": "rewinddb.backup.service.erasure.key_versions",
-    "count_versions": "rewinddb.backup.service.erasure.key_versions",
-    "store_erasures": "rewinddb.backup.service.erasure.vault_jobs",
-    "purge_vault": "rewinddb.backup.service.erasure.vault_jobs",
-    "find_other_clusters": "rewinddb.backup.service.erasure.vault_jobs",
-    "prepare_branch": "rewinddb.branches.prepare.job",
-    "diff_branches": "rewinddb.branches.diff.job",
-    "check_storage": "rewinddb.server.integrity.check",
-}
-"""Maps the tag of each request to the module that has a handler of that name."""
+HANDLERS: Final = {
+    "backup.vaults.archiving.archive_job": ("ship",),
+    "backup.vault_jobs": (
+        "capture", "look", "find_deleted", "probe", "confirm_image", "check_access", "expire", "delete", "hold",
+        "verify", "drill", "synthesise", "consolidate", "sync",
+    ),
+    "backup.service.declared.vault_jobs": ("find_other_owner", "try_bootstrap"),
+    "backup.service.succession.vault_jobs": (
+        "read_fencing_claim", "list_relatives", "inspect_family", "write_claims", "store_claim",
+    ),
+    "backup.recovery.queries.restore_jobs": ("read_tables", "find_versions", "diff_targets"),
+    "backup.recovery.queries.unselected_writes": ("count_older_writes",),
+    "backup.recovery.queries.row_histories": ("read_row_histories",),
+    "backup.recovery.queries.activity": ("find_activity",),
+    "backup.recovery.queries.write_search": ("find_writes",),
+    "backup.recovery.restore.index_jobs": ("write_index_files",),
+    "backup.service.checkpoints.key_filters": ("update_filters",),
+    "backup.service.time_travel.rebuild_jobs": ("read_catalog", "find_rows", "rebuild_table", "rebuild_all"),
+    "backup.service.time_travel.log_jobs": ("copy_log",),
+    "backup.service.erasure.past_tables": ("find_tables",),
+    "backup.service.erasure.key_versions": ("find_keys", "count_versions"),
+    "backup.service.erasure.vault_jobs": ("store_erasures", "purge_vault", "find_other_clusters"),
+    "migration.replication.worker.main": ("follow",),
+    "migration.cutover.worker.reverse_replication": ("write_back",),
+    "migration.source_jobs.worker.restore": ("judge_replicas", "restore_to_source"),
+    "migration.source_jobs.worker.undo": ("undo_at_source",),
+    "migration.source_jobs.worker.deletion": ("delete_at_source",),
+    "branches.prepare.job": ("prepare_branch",),
+    "branches.diff.job": ("diff_branches",),
+    "server.integrity.check": ("check_storage",),
+}  # fmt: skip
+"""The handlers in each module. A handler is named after the tag of its request."""
+JOBS: Final = {tag: f"rewinddb.{module}" for module, tags in HANDLERS.items() for tag in tags}
 
 LOG_SEARCHES: Final = ("update_filters", "find_writes", "find_activity", "read_row_histories", "count_older_writes")
-NICENESS_OF: Final = {
-    "ship": LOW_LATENCY_NICENESS,
-    "find_other_owner": LOW_LATENCY_NICENESS,
-    "try_bootstrap": LOW_LATENCY_NICENESS,
-    "probe": LOW_LATENCY_NICENESS,
-    "read_fencing_claim": LOW_LATENCY_NICENESS,
-    "inspect_family": LOW_LATENCY_NICENESS,
-    "write_claims": LOW_LATENCY_NICENESS,
-    "follow": LOW_LATENCY_NICENESS,
-    "write_back": LOW_LATENCY_NICENESS,
-    "read_row_histories": LOW_LATENCY_NICENESS,  # bad rows stay visible until they are undone
-    "count_older_writes": LOW_LATENCY_NICENESS,
-    "undo_at_source": LOW_LATENCY_NICENESS,
-    "delete_at_source": INTERACTIVE_NICENESS,
-    "judge_replicas": INTERACTIVE_NICENESS,
-    "restore_to_source": INTERACTIVE_NICENESS,
-    "read_tables": INTERACTIVE_NICENESS,
-    "write_index_files": INTERACTIVE_NICENESS,
-    "find_versions": INTERACTIVE_NICENESS,
-    "diff_targets": INTERACTIVE_NICENESS,
-    "copy_log": INTERACTIVE_NICENESS,
-    "find_rows": INTERACTIVE_NICENESS,
-    "read_catalog": INTERACTIVE_NICENESS,
-    "rebuild_table": INTERACTIVE_NICENESS,
-    "rebuild_all": INTERACTIVE_NICENESS,
-    "prepare_branch": INTERACTIVE_NICENESS,
-    "diff_branches": INTERACTIVE_NICENESS,
-    "find_tables": INTERACTIVE_NICENESS,
-    "find_activity": INTERACTIVE_NICENESS,
-    "find_writes": INTERACTIVE_NICENESS,
-}
+LOW_LATENCY_JOBS: Final = (
+    "ship", "find_other_owner", "try_bootstrap", "probe", "read_fencing_claim", "inspect_family", "write_claims",
+    "follow", "write_back",
+    "read_row_histories", "count_older_writes", "undo_at_source",  # bad rows stay visible until they are undone
+)  # fmt: skip
+INTERACTIVE_JOBS: Final = (
+    "delete_at_source", "judge_replicas", "restore_to_source", "read_tables", "write_index_files", "find_versions",
+    "diff_targets", "copy_log", "find_rows", "read_catalog", "rebuild_table", "rebuild_all", "prepare_branch",
+    "diff_branches", "find_tables", "find_activity", "find_writes",
+)  # fmt: skip
+NICENESS_OF: Final = dict.fromkeys(LOW_LATENCY_JOBS, LOW_LATENCY_NICENESS)
+NICENESS_OF.update(dict.fromkeys(INTERACTIVE_JOBS, INTERACTIVE_NICENESS))
 
 LAZY_IMPORTS: Final = {
     "rebuild_table": ("rewinddb.backup.recovery.restore.index_build",),
