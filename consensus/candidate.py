@@ -7,7 +7,6 @@ does not disrupt the cluster when it rejoins.
 
 from typing import Final
 
-from rewinddb.consensus import follower
 from rewinddb.consensus.messages import NO_MEMBER, EntryKind, Kind, Message
 from rewinddb.consensus.quorum import Vote
 from rewinddb.consensus.raftlog import Unreadable
@@ -70,16 +69,8 @@ def campaign(raft: RaftState, pre_vote: bool, context: bytes = b"") -> None:
             # Like any other vote, a member's own vote counts only once it is on disk.
             raft.send(Message(reply_kind, member, raft_term=raft_term))
             continue
-        raft.send(
-            Message(
-                kind,
-                member,
-                raft_term=raft_term,
-                log_term=raft.log.last_term,
-                index=raft.log.last_index,
-                context=context,
-            )
-        )
+        last_term, last_index = raft.log.last_term, raft.log.last_index
+        raft.send(Message(kind, member, raft_term=raft_term, log_term=last_term, index=last_index, context=context))
 
 
 def on_vote_request(raft: RaftState, message: Message) -> None:
@@ -119,21 +110,3 @@ def on_vote_reply(raft: RaftState, message: Message) -> None:
 def on_propose(_raft: RaftState, _message: Message) -> None:
     """Rejects the proposal: there is no leader during an election."""
     raise NotLeader("No leader is currently known.")
-
-
-def on_append(raft: RaftState, message: Message) -> None:
-    """Becomes a follower of the sender, which won this term."""
-    raft.become_follower(message.raft_term, message.sender)
-    follower.handle_append(raft, message)
-
-
-def on_heartbeat(raft: RaftState, message: Message) -> None:
-    """Becomes a follower of the sender, which won this term."""
-    raft.become_follower(message.raft_term, message.sender)
-    follower.handle_heartbeat(raft, message)
-
-
-def on_snapshot(raft: RaftState, message: Message) -> None:
-    """Becomes a follower of the sender, which won this term."""
-    raft.become_follower(message.raft_term, message.sender)
-    follower.handle_snapshot(raft, message)

@@ -142,7 +142,6 @@ class OutgoingLink(Protocol):
     """The interface of `peers.PeerLink` used by an outgoing connection."""
 
     member_id: int
-    status: LinkStatus
     snapshot_sender: SnapshotSender
 
     @property
@@ -211,11 +210,8 @@ class PeerConnection(TwistedProtocol):
         """Starts the handshake and its timeout."""
         self._socket = self.transport
         self._socket.registerProducer(self, streaming=True)
-        self._timer = self._reactor.callLater(self._limits.handshake_timeout_s, self._on_handshake_timeout)
+        self._timer = self._reactor.callLater(self._limits.handshake_timeout_s, self.abort, "the handshake timed out")
         self._write(self._handshake.begin())
-
-    def _on_handshake_timeout(self) -> None:
-        self.abort("the handshake timed out")
 
     def dataReceived(self, data: bytes) -> None:
         self._last_received_s = self._reactor.seconds()
@@ -279,14 +275,8 @@ class PeerConnection(TwistedProtocol):
         self._sliced = self.on_drained = None
         self.queued_bytes = 0
         self.problem = self.problem or describe_tls_error(reason.value)
-        why = (
-            reason.getErrorMessage()
-            if getattr(reason.value, "args", ())
-            else CLOSED_BY_PEER
-            if self._has_received
-            else CLOSED_BEFORE_HANDSHAKE
-        )
-        self.on_closed(self.problem or why)
+        closed = CLOSED_BY_PEER if self._has_received else CLOSED_BEFORE_HANDSHAKE
+        self.on_closed(self.problem or (reason.getErrorMessage() if getattr(reason.value, "args", ()) else closed))
 
     # -- non-blocking writes
 

@@ -226,9 +226,8 @@ class RaftCore(RaftState):
         if self.role is Role.LEADER:
             leader.propose(self, [(kind, data)])
             return self.log.last_index
-        HANDLERS[self.role][Kind.PROPOSE](
-            self, Message(Kind.PROPOSE, sender=self.id, entries=[Entry(0, 0, kind, data)])
-        )
+        message = Message(Kind.PROPOSE, sender=self.id, entries=[Entry(0, 0, kind, data)])
+        HANDLERS[self.role][Kind.PROPOSE](self, message)
         return 0
 
     def campaign(self) -> None:
@@ -439,15 +438,12 @@ class RaftCore(RaftState):
     def hard_state(self) -> HardState:
         return HardState(self.raft_term, self.vote, self.log.committed)
 
-    def soft_state(self) -> SoftState:
-        return SoftState(self.leader_id, self.role)
-
     def status(self) -> RaftStatus:
         """This member's view of its group."""
         return RaftStatus(
             self.id,
             self.hard_state(),
-            self.soft_state(),
+            SoftState(self.leader_id, self.role),
             self.log.applied,
             self.log.last_index,
             self.transferee,
@@ -465,59 +461,51 @@ def _ignore(_raft: RaftCore, _message: Message) -> None:
     """Ignores a message that does not apply to the current role."""
 
 
-_COMMON_HANDLERS: Final[dict[Kind, Handler]] = {
+def _follow_sender(raft: RaftCore, message: Message) -> None:
+    """Makes a candidate a follower of the sender, which won this term, and handles the message in that role."""
+    raft.become_follower(message.raft_term, message.sender)
+    HANDLERS[Role.FOLLOWER][message.kind](raft, message)
+
+
+_COMMON_HANDLERS: Final[dict[int, Handler]] = {
     Kind.HUP: candidate.on_hup,
     Kind.VOTE: candidate.on_vote_request,
     Kind.PRE_VOTE: candidate.on_vote_request,
     Kind.STORAGE_APPENDED: RaftCore.on_storage_appended,
     Kind.STORAGE_APPLIED: RaftCore.on_storage_applied,
 }
-_CANDIDATE_HANDLERS: Final[dict[Kind, Handler]] = {
+_CANDIDATE_HANDLERS: Final[dict[int, Handler]] = {
     Kind.PROPOSE: candidate.on_propose,
-    Kind.APPEND: candidate.on_append,
-    Kind.HEARTBEAT: candidate.on_heartbeat,
-    Kind.SNAPSHOT: candidate.on_snapshot,
+    Kind.APPEND: _follow_sender,
+    Kind.HEARTBEAT: _follow_sender,
+    Kind.SNAPSHOT: _follow_sender,
 }
-
-
-def _handler_table(*tables: dict[Kind, Handler]) -> Sequence[Handler]:
-    merged: dict[Kind, Handler] = {}
-    for table in tables:
-        merged |= table
-    return [merged.get(Kind(number), _ignore) if number in list(Kind) else _ignore for number in range(max(Kind) + 1)]
-
-
+_ROLE_HANDLERS: Final[dict[Role, dict[int, Handler]]] = {
+    Role.FOLLOWER: {
+        Kind.PROPOSE: follower.on_propose,
+        Kind.APPEND: follower.on_append,
+        Kind.HEARTBEAT: follower.on_heartbeat,
+        Kind.SNAPSHOT: follower.on_snapshot,
+        Kind.TRANSFER: follower.forward,
+        Kind.TIMEOUT_NOW: candidate.on_timeout_now,
+        Kind.READ_INDEX: follower.forward,
+        Kind.READ_INDEX_REPLY: follower.on_read_index_reply,
+    },
+    Role.PRE_CANDIDATE: {**_CANDIDATE_HANDLERS, Kind.PRE_VOTE_REPLY: candidate.on_vote_reply},
+    Role.CANDIDATE: {**_CANDIDATE_HANDLERS, Kind.VOTE_REPLY: candidate.on_vote_reply},
+    Role.LEADER: {
+        Kind.BEAT: leader.on_beat,
+        Kind.CHECK_QUORUM: leader.on_check_quorum,
+        Kind.PROPOSE: leader.on_propose,
+        Kind.APPEND_REPLY: leader.on_append_reply,
+        Kind.HEARTBEAT_REPLY: leader.on_heartbeat_reply,
+        Kind.SNAPSHOT_STATUS: leader.on_snapshot_status,
+        Kind.UNREACHABLE: leader.on_unreachable,
+        Kind.TRANSFER: leader.on_transfer,
+        Kind.READ_INDEX: leader.on_read_index,
+    },
+}
 HANDLERS: Final[list[Sequence[Handler]]] = [
-    _handler_table(  # Role.FOLLOWER
-        _COMMON_HANDLERS,
-        {
-            Kind.PROPOSE: follower.on_propose,
-            Kind.APPEND: follower.on_append,
-            Kind.HEARTBEAT: follower.on_heartbeat,
-            Kind.SNAPSHOT: follower.on_snapshot,
-            Kind.TRANSFER: follower.on_transfer,
-            Kind.TIMEOUT_NOW: candidate.on_timeout_now,
-            Kind.READ_INDEX: follower.on_read_index,
-            Kind.READ_INDEX_REPLY: follower.on_read_index_reply,
-        },
-    ),
-    _handler_table(_COMMON_HANDLERS, _CANDIDATE_HANDLERS, {Kind.VOTE_REPLY: candidate.on_vote_reply}),  # Role.CANDIDATE
-    _handler_table(  # Role.LEADER
-        _COMMON_HANDLERS,
-        {
-            Kind.BEAT: leader.on_beat,
-            Kind.CHECK_QUORUM: leader.on_check_quorum,
-            Kind.PROPOSE: leader.on_propose,
-            Kind.APPEND_REPLY: leader.on_append_reply,
-            Kind.HEARTBEAT_REPLY: leader.on_heartbeat_reply,
-            Kind.SNAPSHOT_STATUS: leader.on_snapshot_status,
-            Kind.UNREACHABLE: leader.on_unreachable,
-            Kind.TRANSFER: leader.on_transfer,
-            Kind.READ_INDEX: leader.on_read_index,
-        },
-    ),
-    _handler_table(
-        _COMMON_HANDLERS, _CANDIDATE_HANDLERS, {Kind.PRE_VOTE_REPLY: candidate.on_vote_reply}
-    ),  # Role.PRE_CANDIDATE
+    [(_COMMON_HANDLERS | _ROLE_HANDLERS[role]).get(kind, _ignore) for kind in range(max(Kind) + 1)] for role in Role
 ]
 """The message handlers, indexed as `HANDLERS[role][kind]`."""

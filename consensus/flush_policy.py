@@ -13,10 +13,6 @@ DEFAULT_KEEP_ENTRIES: Final = 100_000
 SPACE_RETRY_S: Final = 5.0  # after a flush that found no free space
 
 
-def _keep_nothing() -> int | None:
-    return None
-
-
 @dataclass(slots=True)
 class FlushPolicy:
     """Decides when a flush is due and which entries to keep.
@@ -31,7 +27,7 @@ class FlushPolicy:
     every_bytes: int = DEFAULT_FLUSH_BYTES
     every_s: float = DEFAULT_FLUSH_S
     keep_entries: int = DEFAULT_KEEP_ENTRIES
-    keep_from: Callable[[], int | None] = _keep_nothing
+    keep_from: Callable[[], int | None] = lambda: None
     durable_index: int = 0
     _bytes: int = 0
     _last_s: float = 0.0

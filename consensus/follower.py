@@ -24,13 +24,9 @@ def on_propose(raft: RaftState, message: Message) -> None:
 
 
 def on_append(raft: RaftState, message: Message) -> None:
+    """Appends the entries if the logs match; otherwise rejects them with a hint."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    handle_append(raft, message)
-
-
-def handle_append(raft: RaftState, message: Message) -> None:
-    """Appends the entries if the logs match; otherwise rejects them with a hint."""
     raft_log = raft.log
     reply = Message(Kind.APPEND_REPLY, message.sender, stamp=message.stamp)
     if message.index < raft_log.committed:
@@ -48,25 +44,17 @@ def handle_append(raft: RaftState, message: Message) -> None:
 
 
 def on_heartbeat(raft: RaftState, message: Message) -> None:
+    """Advances the commit index and echoes the heartbeat's context and stamp."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    handle_heartbeat(raft, message)
-
-
-def handle_heartbeat(raft: RaftState, message: Message) -> None:
-    """Advances the commit index and echoes the heartbeat's context and stamp."""
     raft.log.commit_to(message.commit)
     raft.send(Message(Kind.HEARTBEAT_REPLY, message.sender, context=message.context, stamp=message.stamp))
 
 
 def on_snapshot(raft: RaftState, message: Message) -> None:
+    """Restores from a snapshot, unless the log already covers it, and replies."""
     raft.election_elapsed = 0
     raft.leader_id = message.sender
-    handle_snapshot(raft, message)
-
-
-def handle_snapshot(raft: RaftState, message: Message) -> None:
-    """Restores from a snapshot, unless the log already covers it, and replies."""
     taken = restore(raft, message.snapshot or Snapshot())
     index = raft.log.last_index if taken else raft.log.committed
     raft.send(Message(Kind.APPEND_REPLY, message.sender, index=index, stamp=message.stamp))
@@ -95,15 +83,8 @@ def restore(raft: RaftState, snapshot: Snapshot) -> bool:
     return True
 
 
-def on_transfer(raft: RaftState, message: Message) -> None:
-    """Forwards a leadership transfer request to the leader."""
-    if raft.leader_id != NO_MEMBER:
-        message.to = raft.leader_id
-        raft.send(message)
-
-
-def on_read_index(raft: RaftState, message: Message) -> None:
-    """Forwards a read index request to the leader."""
+def forward(raft: RaftState, message: Message) -> None:
+    """Forwards a request for a leadership transfer or a read index to the leader."""
     if raft.leader_id != NO_MEMBER:
         message.to = raft.leader_id
         raft.send(message)

@@ -257,12 +257,8 @@ class Node:
             self._waiters.add(log_index, raft_term, done)
         else:
             is_same = self.core.log.term_or_zero(log_index) == raft_term
-            answer = (
-                None
-                if is_same
-                else LeadershipLost("The entry at this index is from another term or has been released.")
-            )
-            self._soon(lambda: done(answer))
+            lost = "The entry at this index is from another term or has been released."
+            self._soon(partial(done, None if is_same else LeadershipLost(lost)))
 
     def fail_waiters(self, raft_term: int, why: str = LEADERSHIP_LOST) -> None:
         """Fails the waiters for entries of `raft_term` or earlier, whose outcome is then indeterminate.
@@ -454,12 +450,9 @@ class Node:
             if now >= until:
                 self._schedule_iteration()
                 return
-        if (
-            self.flusher.in_progress is None
-            and self.flusher.policy.is_due(self.applied_index, now)
-            and not self.is_paused
-        ):
-            self.flusher.flush()
+        flusher = self.flusher
+        if flusher.in_progress is None and flusher.policy.is_due(self.applied_index, now) and not self.is_paused:
+            flusher.flush()
 
     def _handle(self, ready: Ready) -> None:
         if ready.soft_state is not None and self.on_leadership is not None:

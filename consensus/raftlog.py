@@ -311,12 +311,9 @@ class RaftLog:
         """The next entries to apply, within the remaining `max_applying_bytes` budget."""
         if not self.has_next_committed(allow_unstable):
             return []
+        last = self.appliable_index(allow_unstable)
         try:
-            return self.slice(
-                self.applying + 1,
-                self.appliable_index(allow_unstable) + 1,
-                self.max_applying_bytes - self.applying_bytes,
-            )
+            return self.slice(self.applying + 1, last + 1, self.max_applying_bytes - self.applying_bytes)
         except Unreadable as error:
             self.read_error, self.applying_paused = error, True
             return []
@@ -330,9 +327,8 @@ class RaftLog:
         """Marks entries up to `index` as handed out to be applied."""
         self.applying = index
         self.applying_bytes += size
-        self.applying_paused = self.applying_bytes >= self.max_applying_bytes or index < self.appliable_index(
-            allow_unstable
-        )
+        is_full = self.applying_bytes >= self.max_applying_bytes
+        self.applying_paused = is_full or index < self.appliable_index(allow_unstable)
 
     def applied_to(self, index: int, size: int) -> None:
         """Marks entries up to `index` as applied."""

@@ -24,12 +24,8 @@ def switch_to(raft: RaftState, membership: Membership, progress: dict[int, Progr
     own = progress.get(raft.id)
     raft.is_learner = own is not None and own.is_learner
     state = membership.conf_state()
-    log.log(
-        logging.INFO if had_others or raft.others else logging.DEBUG,
-        "member %x uses the configuration %s",
-        raft.id,
-        membership,
-    )
+    level = logging.INFO if had_others or raft.others else logging.DEBUG
+    log.log(level, "member %x uses the configuration %s", raft.id, membership)
     if raft.role is not Role.LEADER:
         return state
     if own is None or raft.is_learner:

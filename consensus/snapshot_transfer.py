@@ -190,13 +190,10 @@ class SnapshotSender:
             self._offer()
 
     def _offer(self) -> None:
-        assert self._current is not None
-        self._current.sent = self._current.acked = 0  # the receiver may have lost what it acknowledged
-        self.write(
-            encode_transfer_message(
-                SnapshotOffer(self._current.transfer_id, self._current.message, self._current.source.size)
-            )
-        )
+        transfer = self._current
+        assert transfer is not None
+        transfer.sent = transfer.acked = 0  # the receiver may have lost what it acknowledged
+        self.write(encode_transfer_message(SnapshotOffer(transfer.transfer_id, transfer.message, transfer.source.size)))
 
     def link_up(self) -> None:
         """Starts or resumes the transfer once the link is connected."""
@@ -227,11 +224,8 @@ class SnapshotSender:
     def on_reply(self, part: TransferMessage, now_s: float) -> None:
         """Handles a message from the receiver."""
         transfer = self._current
-        if (
-            transfer is None
-            or isinstance(part, SnapshotOffer | SnapshotChunk)
-            or part.transfer_id != transfer.transfer_id
-        ):
+        is_reply = not isinstance(part, SnapshotOffer | SnapshotChunk)
+        if transfer is None or not is_reply or part.transfer_id != transfer.transfer_id:
             return
         self._last_received_s = now_s
         if isinstance(part, SnapshotAck):

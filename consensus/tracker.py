@@ -60,47 +60,30 @@ class Inflights:
         return len(self._sent) >= self.max_messages or (self.max_bytes != 0 and self.bytes >= self.max_bytes)
 
 
+@dataclass(eq=False, slots=True)
 class Progress:
     """The leader's view of one member's replication progress."""
 
-    __slots__ = (
-        "acked_stamp",
-        "flow",
-        "flow_paused",
-        "inflights",
-        "is_learner",
-        "match",
-        "next",
-        "pending_snapshot",
-        "recent_active",
-        "sent_commit",
-    )
-
-    def __init__(self, next_index: int, inflights: Inflights, match: int = 0, is_learner: bool = False) -> None:
-        self.match = match
-        """The last index at which the member's log is known to match."""
-        self.next = next_index
-        """The next entry to send."""
-        self.inflights = inflights
-        self.is_learner = is_learner
-        self.flow = Flow.PROBE
-        self.flow_paused = False
-        """A probe is outstanding or the window is full: wait for an append or heartbeat reply."""
-        self.pending_snapshot = 0
-        self.recent_active = False
-        """The member has replied since the last quorum check."""
-        self.sent_commit = 0
-        """The highest commit index sent to the member."""
-        self.acked_stamp = -1
-        """The leader's clock when it sent the newest heartbeat that the member answered."""
+    next: int
+    """The next entry to send."""
+    inflights: Inflights
+    match: int = 0
+    """The last index at which the member's log is known to match."""
+    is_learner: bool = False
+    flow: Flow = Flow.PROBE
+    flow_paused: bool = False
+    """A probe is outstanding or the window is full: wait for an append or heartbeat reply."""
+    pending_snapshot: int = 0
+    recent_active: bool = False
+    """The member has replied since the last quorum check."""
+    sent_commit: int = 0
+    """The highest commit index sent to the member."""
+    acked_stamp: int = -1
+    """The leader's clock when it sent the newest heartbeat that the member answered."""
 
     def copy(self) -> Progress:
         """A shallow copy that shares the in-flight window."""
-        other = Progress(self.next, self.inflights, self.match, self.is_learner)
-        other.flow, other.flow_paused = self.flow, self.flow_paused
-        other.pending_snapshot, other.recent_active = self.pending_snapshot, self.recent_active
-        other.sent_commit, other.acked_stamp = self.sent_commit, self.acked_stamp
-        return other
+        return replace(self)
 
     def _enter(self, flow: Flow) -> None:
         self.flow_paused = False

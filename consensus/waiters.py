@@ -171,11 +171,8 @@ class ReadWaiters:
 
     def fail(self, error: Exception) -> None:
         """Fails all pending reads."""
-        lost = [
-            self.new,
-            *(read.callbacks for read in self._requested.values()),
-            *(callbacks for _, callbacks in self._to_apply),
-        ]
+        lost = [self.new, *(read.callbacks for read in self._requested.values())]
+        lost += [callbacks for _, callbacks in self._to_apply]
         self.new, self._requested, self._to_apply = [], {}, []
         for callbacks in lost:
             report_all(callbacks, error)
