@@ -274,9 +274,7 @@ class Daemon:
         self._has_failed = True
         self._force_exit_after(FATAL_EXIT_TIMEOUT_S)
         if self._is_stopping:
-            self._reactor.callLater(
-                ERROR_GRACE_S, self._stop_reactor
-            )  # the shutdown in progress still needs the reactor
+            self._reactor.callLater(ERROR_GRACE_S, self._stop_reactor)  # the shutdown in progress still needs it
             return
         self._is_stopping = True
         try:

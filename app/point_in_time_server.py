@@ -8,7 +8,7 @@ import signal
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -75,11 +75,8 @@ def _serve(cluster: NewCluster, options: PointInTimeOptions) -> int:
         "cluster.port": 0,
         "http.enabled": False,
     }
-    directory = DataDirectory(cluster.data_dir)
-    try:
+    with closing(DataDirectory(cluster.data_dir)) as directory:
         daemon = Daemon(load(None, flags), directory, install_reactor())
         when = format_time(cluster.rebuilt.time_ms)
         daemon.refuse_writes(f"This server is read-only: it serves the data as of {when}.")
         return daemon.run()
-    finally:
-        directory.close()

@@ -107,11 +107,8 @@ def free_disk_space(directory: DataDirectory) -> None:
         files.sync_directory(directory.log)
         removed += 1
     if removed:
-        log.error(
-            "the disk was full: deleted %d log segments before entry %d so that this server can start",
-            removed,
-            segments[0].first_index,
-        )
+        message = "the disk was full: deleted %d log segments before entry %d so that this server can start"
+        log.error(message, removed, segments[0].first_index)
 
 
 def _is_damaged(directory: DataDirectory) -> bool:

@@ -141,16 +141,14 @@ def _write(
     )
     try:
         counts = {str(table.name): table.rows for table in tables}
-        output.add(
-            f"{top}/{CONTENTS}",
-            encode_member(DumpContents(now_iso(), f"rewinddb {VERSION}", view=True, rows=counts, log_index=log_index)),
-        )
+        contents = DumpContents(now_iso(), f"rewinddb {VERSION}", view=True, rows=counts, log_index=log_index)
+        output.add(f"{top}/{CONTENTS}", encode_member(contents))
         for table in tables:
             output.add(f"{_path(top, table)}.info", encode_table_info(catalog, table))
-        sums = {
-            str(table.name): write_rows(output, f"{_path(top, table)}.json", _rows(image, table), bar)
-            for table in tables
-        }
+        sums = {}
+        for table in tables:
+            rows = (block.rows for block in image.blocks(table.table.table_id))
+            sums[str(table.name)] = write_rows(output, f"{_path(top, table)}.json", rows, bar)
         manifest = DumpManifest(sums, finished=now_iso())
         if not options.names:
             manifest.users, manifest.permissions = _accounts(catalog)
@@ -171,11 +169,6 @@ def _write(
 
 def _path(top: str, table: RebuiltTable) -> str:
     return f"{top}/{table.name.database}/{table.name.table}"
-
-
-def _rows(image: CheckpointReader, table: RebuiltTable) -> Iterator[list[bytes]]:
-    for block in image.blocks(table.table.table_id):
-        yield block.rows
 
 
 def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:

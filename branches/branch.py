@@ -114,11 +114,10 @@ class Branch:
 
     async def end(self, at_once: bool = False) -> list[socket.socket]:
         """Stops the process, or kills it if `at_once`. Returns the sockets, which are still listening."""
+        if (process := self.process) is None:
+            self._unwatch()
         sockets, self._sockets, self._is_ended = self._sockets, [], True
-        process = self.process
         if process is None:
-            for listening in sockets:
-                self._loop.remove_reader(listening.fileno())
             return sockets
         if at_once:
             process.kill()

@@ -37,12 +37,7 @@ def measure_branches(kept: Iterable[Path], branches: Mapping[str, Path]) -> tupl
     files = {name: dict(_file_sizes(folder)) for name, folder in branches.items()}
     users = Counter(inode for sizes_by_inode in files.values() for inode in sizes_by_inode)
     shared = {inode for folder in kept for inode, _ in _file_sizes(folder)}
-    total = {
-        inode: size
-        for sizes_by_inode in files.values()
-        for inode, size in sizes_by_inode.items()
-        if inode not in shared
-    }
+    total = {inode: size for found in files.values() for inode, size in found.items() if inode not in shared}
     sizes = {}
     for name, sizes_by_inode in files.items():
         own = sum(size for inode, size in sizes_by_inode.items() if inode not in shared and users[inode] == 1)

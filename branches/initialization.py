@@ -3,6 +3,7 @@
 The branch gets new IDs and its own log, whose first entry removes members, vaults, schedules, jobs and replication.
 """
 
+from contextlib import closing
 from pathlib import Path
 
 from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects, with_branch_password
@@ -24,18 +25,12 @@ def initialize_branch(
 
     For `accounts` and `start`, see `account_effects`. Blocks. Raises DiskFull, SyncFailed or Corrupt.
     """
-    folder = DataDirectory(path)
-    try:
-        reader = RocksReader(folder.rows, RocksSettings(cache_bytes=8 << 20))
-        try:
+    with closing(DataDirectory(path)) as folder:
+        with closing(RocksReader(folder.rows, RocksSettings(cache_bytes=8 << 20))) as reader:
             log_index, catalog = reader.applied_index, Catalog()
             load_catalog(reader, catalog)
-        finally:
-            reader.close()
         effects = detach_effects(catalog, folder.identity.cluster_id, accounts, start)
         create_log(folder.log, log_index, raft_term, effects, now_ms)
-    finally:
-        folder.close()
 
 
 def detach_effects(

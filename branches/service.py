@@ -60,7 +60,6 @@ from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
 from rewinddb.server.host.ports import cannot_listen
-from rewinddb.server.jobs.launcher import WorkerLauncher
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -457,14 +456,8 @@ class BranchService:
 
 
 def create_branch_service(
-    context: ServerContext,
-    *,
-    checkpoints: CheckpointManager,
-    history: HistoryReader,
-    launcher: WorkerLauncher,
-    entry_point: BranchEntryPoint,
+    context: ServerContext, checkpoints: CheckpointManager, history: HistoryReader, entry_point: BranchEntryPoint
 ) -> BranchService:
-    """Builds a server's branch service."""
     directory, now_ms = context.directory, context.log_time.now_ms
     host = BranchHost(
         loop=context.loop,
@@ -480,7 +473,7 @@ def create_branch_service(
         erasures=lambda: tuple(context.documents.all(ERASURE_LIST).values()),
     )
     builder = BranchBuilder(
-        launcher=launcher,
+        launcher=context.launcher,
         history=history,
         in_thread=deferToThread,
         pause=partial(deferLater, context.reactor),

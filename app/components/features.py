@@ -14,12 +14,12 @@ from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.service.erasure.request import ERASURES
 from rewinddb.backup.service.erasure.service import ErasureService
 from rewinddb.backup.service.kept_tables import KeptTables
-from rewinddb.backup.service.startup import create_backup_service
+from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.service import SuccessionService
+from rewinddb.backup.service.tables import backup_tables
 from rewinddb.backup.service.time_travel.cache import create_time_travel
 from rewinddb.backup.service.time_travel.history_log import HistoryLog
 from rewinddb.backup.service.time_travel.inherited_log import InheritedEntries
-from rewinddb.backup.service.vault_progress import ArchiveAtStop
 from rewinddb.branches.diff.service import branch_diffs_table
 from rewinddb.branches.erasure import BranchErasures
 from rewinddb.branches.process import BranchEntryPoint
@@ -67,21 +67,19 @@ class Features:
         self._retention, self._disk_usage = retention, storage.disk_space.usage
         settings, checkpoints = context.settings, storage.checkpoints
 
-        self.backups = create_backup_service(context, checkpoints=checkpoints, log_limit=log_limit)
-        self.departures = cluster.create_departures(ArchiveAtStop(self.backups.progress))
+        self.backups = BackupService(context, checkpoints=checkpoints, log_limit=log_limit)
+        self.backups.connect(context.cluster, context.shared_status)
+        context.system_tables.add(*backup_tables(self.backups, settings.backup.enabled))
+        context.issues.add(lambda catalog, identifier_format: self.backups.issues())
+        self.departures = cluster.create_departures(self.backups.progress)
         self.succession = SuccessionService(context, self.backups, end_feeds)
         self.declared_backups = DeclaredBackups(context, self.backups)
         self.automatic_backups = AutomaticBackups(context.documents, self.backups.archiver, self.backups.inventory)
         self._connect_history(context, storage)
 
         history = self.backups.history
-        self.branches = create_branch_service(
-            context,
-            checkpoints=checkpoints,
-            history=history,
-            launcher=self.backups.launcher,
-            entry_point=BranchEntryPoint("rewinddb.app.branch_preload"),
-        )
+        entry_point = BranchEntryPoint("rewinddb.app.branch_preload")
+        self.branches = create_branch_service(context, checkpoints, history, entry_point)
         diffs = branch_diffs_table(self.branches, history, context)
         context.system_tables.add(branches_table(self.branches, context), diffs)
         self.erasures = ErasureService(

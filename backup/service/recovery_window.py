@@ -113,11 +113,8 @@ def restorable_table(
             **gaps_field(gaps(known.since_ms or 0)),
         }
         for name, since_ms in known.less.items():
-            yield {
-                "id": name,
-                "since": _time(since_ms),
-                "description": _describe_table_window(name, since_ms, now_ms()),
-            }
+            description = _describe_table_window(name, since_ms, now_ms())
+            yield {"id": name, "since": _time(since_ms), "description": description}
 
     return SystemTable("restorable", rows, admin_only=True)
 

@@ -60,7 +60,8 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.queue import Job, JobQueue, Work
+from rewinddb.server.jobs.documents import Collection
+from rewinddb.server.jobs.queue import Job, JobDocument, JobQueue, LogEvent, Work
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
 from rewinddb.storage.engine_activity import is_compacting
@@ -169,27 +170,16 @@ class BackupService:
         self.undos = UndoRunner(ports)
 
     def _create_queues(self) -> None:
-        documents, seconds = self.documents, self.launcher.seconds
-        self.backup_queue = JobQueue(
-            BACKUPS,
-            documents,
-            seconds=seconds,
-            work=self._back_up,
-            describe=describe_backup,
-            recover=self._recover_backup,
-        )
-        self.task_queue = JobQueue(
-            TASKS,
-            documents,
-            seconds=seconds,
-            work=self.tasks.run_task,
-            describe=describe_task,
-            recover=self.tasks.recover,
-        )
-        self.restore_queue = JobQueue(
-            RESTORES, documents, seconds=seconds, work=self._restore, describe=describe_restore
-        )
-        self.undo_queue = JobQueue(UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo)
+        self.backup_queue = self._queue(BACKUPS, self._back_up, describe_backup, self._recover_backup)
+        self.task_queue = self._queue(TASKS, self.tasks.run_task, describe_task, self.tasks.recover)
+        self.restore_queue = self._queue(RESTORES, self._restore, describe_restore)
+        self.undo_queue = self._queue(UNDOS, self.undos.undo, describe_undo)
+
+    def _queue[T: JobDocument](
+        self, jobs: Collection[T], work: Work[T], describe: Callable[[T], LogEvent], recover: Work[T] | None = None
+    ) -> JobQueue[T]:
+        seconds = self.launcher.seconds
+        return JobQueue(jobs, self.documents, seconds=seconds, work=work, describe=describe, recover=recover)
 
     # -- lifecycle
 
@@ -322,7 +312,7 @@ class BackupService:
         catalog = self.documents.catalog()
         vaults = [vault for vault in VAULTS.all(catalog).values() if self.archiver.is_contiguous(vault.id)]
         listings = filter(None, map(self.inventory.listing, vaults))
-        tables = ((catalog.databases_by_uuid[table.database].name, table.name) for table in catalog.tables.values())
+        tables = ((catalog.database_name(table), table.name) for table in catalog.tables.values())
         return compute_recovery_window(self._checkpoints.since_ms, listings, tables)
 
     def _vault_summary(self, status: ArchiveStatus) -> VaultSummary:

@@ -30,13 +30,10 @@ def successors(catalog: Catalog) -> dict[str, Table]:
     return {uuid: table for uuid in uuids if (table := successor_of(catalog, uuid)) is not None}
 
 
-def name_of(catalog: Catalog, table: Table) -> TableName:
-    return TableName(catalog.databases_by_uuid[table.database].name, table.name)
-
-
 def uuids_named(catalog: Catalog, names: Collection[TableName]) -> list[str]:
     """The UUIDs of the tables that these table or database names select now, and of those that they replaced."""
-    named = ((uuid, name_of(catalog, table)) for uuid, table in successors(catalog).items()) if names else ()
+    tables = successors(catalog).items() if names else ()
+    named = ((uuid, TableName(catalog.database_name(table), table.name)) for uuid, table in tables)
     return [uuid for uuid, name in named if name in names or TableName(name.database) in names]
 
 

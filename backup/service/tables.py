@@ -65,6 +65,11 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         for key, stored in documents.catalog().documents(VAULTS.name).items():
             yield {**_visible_fields(VAULTS.upgrade(stored)), **to_datum(service.vault_status(key))}
 
+    def event_rows(env: Env, identifier_format: str) -> Iterable[Row]:
+        return documents.catalog().documents(EVENT_LOG).values()
+
+    write_vault = partial(_write_vault, service) if is_enabled else _reject_write
+    write_schedule = partial(_write_schedule, service) if is_enabled else _reject_write
     return [
         job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),
         job_table(service.task_queue, task, failed="task failed"),
@@ -73,20 +78,9 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
         service.undos.conflicts.table(),
         *history_tables(service.history, service.tasks, service.write_news.latest_ms),
         restorable_table(service.recovery_window, documents.now_ms, service.replication_gaps),
-        _table(
-            VAULTS.name,
-            vault_rows,
-            partial(_write_vault, service) if is_enabled else _reject_write,
-            is_leader_only=True,
-        ),
-        _table(
-            SCHEDULES.name, service.scheduler.rows, partial(_write_schedule, service) if is_enabled else _reject_write
-        ),
-        SystemTable(
-            EVENT_LOG,
-            lambda env, identifier_format: documents.catalog().documents(EVENT_LOG).values(),
-            admin_only=False,
-        ),
+        _table(VAULTS.name, vault_rows, write_vault, is_leader_only=True),
+        _table(SCHEDULES.name, service.scheduler.rows, write_schedule),
+        SystemTable(EVENT_LOG, event_rows, admin_only=False),
     ]
 
 

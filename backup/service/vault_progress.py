@@ -86,20 +86,15 @@ class VaultProgress:
             return status.shipped_index
         return max(vault.noted_index, self._last_known.get((vault.id, vault.url), 0))
 
-
-class ArchiveAtStop:
-    """Archives the end of the log while a server shuts down. Implements `LogArchive` (`server.cluster.departure`)."""
-
-    def __init__(self, progress: VaultProgress) -> None:
-        self._progress = progress
+    # -- `LogArchive` (`server.cluster.departure`), which archives the end of the log while a server shuts down
 
     async def complete(self, log_index: int, timeout_s: float) -> None:
-        await self._progress.wait_for(log_index, timeout_s)
+        await self.wait_for(log_index, timeout_s)
 
     def warnings(self, log_index: int) -> list[str]:
         return [
             f"vault {vault.name} may lack the log entries {vault.first_index} to {vault.last_index}. "
             f"{vault.error}{' ' if vault.error else ''}To archive them, keep the data directories, and start the "
             "server, or a majority of its cluster, while the vault is reachable."
-            for vault in self._progress.behind(log_index)
+            for vault in self.behind(log_index)
         ]

@@ -72,11 +72,8 @@ class SftpStore:
         return self._do(read)
 
     def size(self, path: str) -> int | None:
-        async def size(sftp: SFTPClient) -> int:
-            return (await sftp.stat(path)).size or 0
-
         try:
-            return self._do(size)
+            return self._do(lambda sftp: sftp.stat(path)).size or 0
         except FileNotFoundError:
             return None
 
@@ -95,10 +92,8 @@ class SftpStore:
         return [(path, size) for path, size in self._do(lambda sftp: _files(sftp, directory)) if path > after]
 
     def directories(self, directory: str) -> list[str]:
-        async def folders(sftp: SFTPClient) -> list[str]:
-            return [name for name, attributes in await _entries(sftp, directory) if _is_directory(attributes)]
-
-        return self._do(folders)
+        entries = self._do(lambda sftp: _entries(sftp, directory))
+        return [name for name, attributes in entries if _is_directory(attributes)]
 
     def delete_empty(self, directory: str) -> None:
         for name in self.directories(directory):
@@ -110,11 +105,8 @@ class SftpStore:
         return self.size(root) is not None
 
     def mode(self, directory: str) -> int | None:
-        async def mode(sftp: SFTPClient) -> int | None:
-            permissions = (await sftp.stat(directory)).permissions
-            return None if permissions is None else permissions & 0o777
-
-        return self._do(mode)
+        permissions = self._do(lambda sftp: sftp.stat(directory)).permissions
+        return None if permissions is None else permissions & 0o777
 
 
 async def _write(sftp: SFTPClient, path: str, content: bytes) -> None:

@@ -77,7 +77,6 @@ from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 MANIFEST: Final = "manifest"
 FILES: Final = "files"
 ROWS: Final = "rows"
-DEPTHS: Final = (MANIFEST, FILES, ROWS)
 READ_THREADS: Final = 3
 MAX_PROBLEMS: Final = 1000
 REBUILT: Final = "a restore rebuilds the affected indexes, which takes longer"

@@ -250,15 +250,8 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
         elif not (tables := copied):
             return read
         staging = EntryStaging(source)
-        total, chunks = table_chunks(
-            source,
-            scan,
-            tables,
-            request.scratch / "rebuilt",
-            pipe.step,
-            staging.changed,
-            checks_room=not request.is_dry_run,
-        )
+        folder, checks_room = request.scratch / "rebuilt", not request.is_dry_run
+        total, chunks = table_chunks(source, scan, tables, folder, pipe.step, staging.changed, checks_room=checks_room)
         if request.is_dry_run:
             counts = dict.fromkeys(table_ids, 0)
             for chunk in chunks:
@@ -294,9 +287,8 @@ def _plan_rewrite(
     }
     if not present.where:
         table_ids = [one.table_id for one in tables]
-        may_rewrite = all(ids.get(one) == one for one in table_ids) and _has_own_rows(
-            request, planned, source, table_ids
-        ) >= {*table_ids}
+        may_rewrite = all(ids.get(one) == one for one in table_ids)
+        may_rewrite = may_rewrite and _has_own_rows(request, planned, source, table_ids) >= {*table_ids}
         may_rewrite = may_rewrite and request.stored.keys() >= {*table_ids}
         changed = [one for one in table_ids if one not in unchanged]
         is_small = may_rewrite and has_few_changes(span, changed, first, present.max_rows)
@@ -329,10 +321,8 @@ def _send_changed_rows(
     assert present is not None and scratch is not None
     existing, matchers = {one.table_id: one for one in tables if one.table_id in plan.present_ids}, None
     if plan.conditions:
-        matchers = {
-            one: RowMatcher(plan.conditions, *names)
-            for one, names in _condition_names(present, existing.values()).items()
-        }
+        names = _condition_names(present, existing.values())
+        matchers = {table_id: RowMatcher(plan.conditions, *each) for table_id, each in names.items()}
         existing = {table_id: one for table_id, one in existing.items() if matchers[table_id].conditions}
     span, first = source.span(max(present.log_index, plan.read.log_index)), plan.read.log_index + 1
     scratch.mkdir(parents=True, exist_ok=True)

@@ -139,9 +139,8 @@ class WriteGrouper:
             group.queries += 1
         else:
             group = self._begin(WriteGroup(query, origin, form, time_ms, log_index, query))
-            group.is_truncated = (
-                bool(self._dropped) and query.entry < log_index
-            )  # its earlier writes may be on a dropped group
+            # Its earlier writes may be on a dropped group.
+            group.is_truncated = bool(self._dropped) and query.entry < log_index
         group.is_filtered |= max(self._newest_hidden.get(origin, NO_QUERY), self._forgotten_hidden) >= group.query
         return group
 

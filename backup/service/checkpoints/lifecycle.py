@@ -137,15 +137,12 @@ class CheckpointManager:
         self._start = WindowStart(self.directory.path, self.directory.ensure_directory)
         self._deletion_reason: Reason | None = None  # of the deletion in progress
         self._freed_s = float("-inf")
-        self._snapshots_installed = 0  # number of snapshots installed
+        self._snapshots_installed = 0
         self._history_start = 1  # earlier entries belong to another history, even if WAL segments still have them
-        if (
-            self.store.segments
-            and self.store.first_index() > self.store.segments[0].first_index
-            and not self.limits.is_branch
-        ):
-            self._restart_log_at(self.store.first_index())
-        self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with BEGINNING if the log is complete
+        segments, first_index = self.store.segments, self.store.first_index()
+        if segments and first_index > segments[0].first_index and not self.is_branch:
+            self._restart_log_at(first_index)
+        self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with EMPTY_STATE if the log is complete
         self._refresh()
         self._measured_s: float = self.clocks.seconds()
         self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
@@ -226,7 +223,9 @@ class CheckpointManager:
     @property
     def can_free_space(self) -> bool:
         """Whether history is being deleted, or some is left that may be."""
-        return self._deleting.is_running or (self._may_reclaim and not self._has_delete_failed and self._has_files())
+        return self._deleting.is_running or (
+            self._may_reclaim and not self._has_delete_failed and self.directory.has_files
+        )
 
     @property
     def start_reason(self) -> Reason | None:
@@ -266,7 +265,7 @@ class CheckpointManager:
         """Deletes this much history, or all, because writes would be refused. Returns whether space is being freed."""
         if self._is_freeing_leftovers():
             return True
-        if self._may_reclaim and (missing_bytes is None or not self._has_files()):
+        if self._may_reclaim and (missing_bytes is None or not self.directory.has_files):
             self.directory.retains_log = False
         if not self.can_free_space:
             return False
@@ -374,7 +373,7 @@ class CheckpointManager:
             self._taken_s = now_s
             self._taking.start(self._attempt, self._take)
         elif now_s - self._measured_s >= (
-            LOW_MEASURE_INTERVAL_S if is_low and self._has_files() else MEASURE_INTERVAL_S
+            LOW_MEASURE_INTERVAL_S if is_low and self.directory.has_files else MEASURE_INTERVAL_S
         ):
             self._start_pruning()
 
@@ -388,16 +387,13 @@ class CheckpointManager:
     def _is_over_limit(self, space: Space) -> bool:
         """Whether history exceeds its share of the disk, or leaves too little free. Lists no directory."""
         size, max_bytes = self.size_bytes, self._share_of(space) + self._protected_bytes
-        return self._has_files() and size > min(max_bytes, space.history_bytes(size))
+        return self.directory.has_files and size > min(max_bytes, space.history_bytes(size))
 
     def _share_of(self, space: Space) -> int:
         return space.disk_bytes * self.limits.disk_percent // 100
 
     def _lacks_room(self) -> bool:
         return self.size_bytes > self.disk.for_history().history_bytes(self.size_bytes)
-
-    def _has_files(self) -> bool:
-        return self.directory.has_files
 
     def _start_pruning(self, forced: _Forced | None = None) -> None:
         async def prune() -> None:
@@ -435,11 +431,8 @@ class CheckpointManager:
         """Takes a checkpoint, unless the storage engine is behind."""
         replaced = self._snapshots_installed
 
-        def checkpoint() -> int:
-            return self.rows.checkpoint(self.directory.begin())
-
         try:
-            log_index = await self.in_thread(checkpoint)
+            log_index = await self.in_thread(lambda: self.rows.checkpoint(self.directory.begin()))
         except Overloaded as error:
             log.info("checkpoint skipped: %s", error.message)
             return

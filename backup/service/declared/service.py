@@ -146,10 +146,8 @@ class DeclaredBackups:
 
     def _is_copy(self) -> bool:
         """Whether this cluster archives as a copy into a vault that the file names by the original's URL."""
-        urls, cluster_id = (
-            {vault.url for vault in self._documents.all(VAULTS).values()},
-            self._backups.context.cluster_id,
-        )
+        urls = {vault.url for vault in self._documents.all(VAULTS).values()}
+        cluster_id = self._backups.context.cluster_id
         declared = (entry.document.url for entry in self._declared.vaults)
         return any(url not in urls and cluster_location(url, cluster_id) in urls for url in declared)
 
@@ -231,11 +229,8 @@ class DeclaredBackups:
                     f"The vault {vault.name} is not encrypted, although {mention}. Name its key in backup.vaults, or "
                     "delete that line if it needs none, and restart."
                 )
-                info = {
-                    "table": VAULTS.name,
-                    "name": vault.name,
-                    "fields": [name for name in KEY_FIELDS if name in mention],
-                }
+                fields = [name for name in KEY_FIELDS if name in mention]
+                info = {"table": VAULTS.name, "name": vault.name, "fields": fields}
                 yield Issue.critical("backup_settings_differ", f"key of vault {vault.name}", text, info)
 
 

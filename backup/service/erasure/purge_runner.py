@@ -30,7 +30,6 @@ class PurgeRunner:
     """Call `tick` once per second. It completes a purge of which the job has ended, as after a failover."""
 
     def __init__(self, server: ServerContext, backups: BackupService, eraser: Eraser, member: MemberErasures) -> None:
-        self._server = server
         self._documents = server.documents
         self._backups = backups
         self._eraser = eraser

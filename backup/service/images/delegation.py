@@ -9,7 +9,7 @@ from typing import Final
 from weakref import WeakValueDictionary
 
 from rewinddb.backup.service.images.image_servers import RemoteImageServer
-from rewinddb.backup.service.images.messages import decode_progress, encode_request
+from rewinddb.backup.service.images.messages import ImageRequest, decode_progress, encode_request
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.control_messages import Control
@@ -36,12 +36,10 @@ class Delegation:
         return [self._connect(candidate) for candidate in rank_candidates(candidates(self._cluster))]
 
     def _connect(self, candidate: ImageCandidate) -> RemoteImageServer:
-        server = RemoteImageServer(
-            candidate.name,
-            lambda request: self._cluster.send(candidate.member_id, encode_request(request)),
-            self._sleeper,
-            self._seconds,
-        )
+        def send(request: ImageRequest) -> object:
+            return self._cluster.send(candidate.member_id, encode_request(request))
+
+        server = RemoteImageServer(candidate.name, send, self._sleeper, self._seconds)
         self._attempts[server.attempt] = server
         return server
 

@@ -490,10 +490,8 @@ def preview_table(
     """
     inserted, changed, deleted = (0, 0, 0) if since is None else (since.inserted, since.changed, since.deleted)
     name = str(target.source.name) if since is None else since.after  # of the table or its replacement
-    current, replaced = (
-        find_table(data.catalog, parse_name(name)) if name else None,
-        find_table(data.catalog, target.name),
-    )
+    current = find_table(data.catalog, parse_name(name)) if name else None
+    replaced = find_table(data.catalog, target.name)
     rows = deleted if current is None else data.count(current.table_id) - inserted + deleted
     if visible is not None:
         inserted, rows = inserted + rows - visible, visible

@@ -272,10 +272,5 @@ def _rival_issue(vault: VaultDocument, rival: Relative, check: _VaultCheck, advi
     if is_misdirected:
         text += f" Restores and standbys that use the URL of vault {vault.name} fail, or take another cluster."
     info = {"vault": vault.name, "cluster_id": rival.cluster_id, "is_writing": is_writing}
-    return Issue(
-        "cluster_has_rival",
-        rival.cluster_id,
-        is_writing or is_misdirected or is_behind,
-        f"{text} {advice.lstrip()}",
-        info,
-    )
+    is_critical = is_writing or is_misdirected or is_behind
+    return Issue("cluster_has_rival", rival.cluster_id, is_critical, f"{text} {advice.lstrip()}", info)

@@ -14,7 +14,7 @@ Invariant: a new leader continues a demotion, but never a promotion, which may f
 happen when its operator has left.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
@@ -90,7 +90,9 @@ class RoleChanger:
             )
         views = await self._inspect()
         self._check_still_current(job)
-        self._require_lease(views)
+        for view in views.values():
+            if view.lease_error:
+                raise RewindError(view.lease_error)
         # The vaults catch up while writes are still accepted. Otherwise a slow vault would leave this cluster
         # read-only, and its standby unable to take over without loss.
         if behind := await self._archive(self._backups.state.archivable_index, CATCH_UP_TIMEOUT_S):
@@ -154,10 +156,9 @@ class RoleChanger:
     ) -> None:
         """Raises RewindError unless --discard names every cluster whose writes are given up, and no unknown one."""
         state = self._fence.state
-        required = {
-            *self._rivals.writing_predecessors(),
-            *([state.replaced_by.cluster_id] if state.replaced_by else ()),
-        }
+        required = self._rivals.writing_predecessors()
+        if state.replaced_by:
+            required.add(state.replaced_by.cluster_id)
         known = set(required)
         for view in views:
             required |= {one.cluster_id for one in view.standing.relatives if one.is_rival}
@@ -218,11 +219,6 @@ class RoleChanger:
             if not vault.pause:
                 self._fence.on_claim(vault.id, views[vault.id].newest)
         return views
-
-    def _require_lease(self, views: Mapping[str, FamilyView]) -> None:
-        for view in views.values():
-            if view.lease_error:
-                raise RewindError(view.lease_error)
 
     async def _archive(self, log_index: int, timeout_s: float) -> list[VaultBehind]:
         """Waits until the vaults have an entry, and returns those that still lack it after the timeout."""

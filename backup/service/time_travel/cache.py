@@ -155,10 +155,9 @@ class TimeTravelCache:
         """Closes the points that have been idle for IDLE_S, or for BUSY_S if the server needs their disk space."""
         is_short = any(point.storage for point in self._open.values()) and not spare_bytes(self.folder)
         oldest_s = self.now_s() - (BUSY_S if is_short else IDLE_S)
-        for key in [
-            key for key, point in self._open.items() if point.used_s < oldest_s and not point.is_in_use(oldest_s)
-        ]:
-            self._close(key, self._open[key])
+        for key, point in list(self._open.items()):
+            if point.used_s < oldest_s and not point.is_in_use(oldest_s):
+                self._close(key, point)
         self._admit()
 
     def evict_all(self) -> None:
@@ -324,9 +323,9 @@ class TimeTravelCache:
         finally:
             if rows.is_closed:
                 rows.close()
-                self._remove(point.folder)
+                self.in_thread(remove_tree, point.folder)
         if previous is not None and not rows.is_closed:
-            self._remove(previous.folder)
+            self.in_thread(remove_tree, previous.folder)
 
     async def _link_other_point(
         self, point: _PointInTime, table_id: int, folder: Path, needs_indexes: bool
@@ -356,10 +355,7 @@ class TimeTravelCache:
             point.storage = None
             point.rows.close()
             if not point.jobs:  # otherwise a worker is writing there, and `_add_table` removes it
-                self._remove(point.folder)
-
-    def _remove(self, folder: Path) -> None:
-        self.in_thread(remove_tree, folder)
+                self.in_thread(remove_tree, point.folder)
 
 
 def create_time_travel(context: ServerContext, *, history: HistoryReader) -> TimeTravelCache:

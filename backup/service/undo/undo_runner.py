@@ -186,17 +186,11 @@ class UndoRunner:
                 #
                 # Without the second part, the undo would overwrite a correction that was made meanwhile.
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
+                    matchers, take = _matchers(found, request), receiver.next_chunk
                     undo = _undo_class(row, found, ports.data)(
                         ports.data,
                         ports.fibers,
-                        source=UndoInput(
-                            receiver.next_chunk,
-                            found.tables,
-                            request.successors,
-                            later,
-                            expired,
-                            _matchers(found, request),
-                        ),
+                        source=UndoInput(take, found.tables, request.successors, later, expired, matchers),
                         job=job,
                         query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
                         check=check,

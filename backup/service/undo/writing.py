@@ -18,7 +18,7 @@ from msgspec import UNSET
 from rewinddb.backup.recovery.queries.row_histories import decode_history, encode_reverted
 from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.writing import POLL_S, PipelinedData, ReceivedChunk
-from rewinddb.backup.service.table_successors import name_of, successor_of
+from rewinddb.backup.service.table_successors import successor_of
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile
 from rewinddb.backup.service.undo.into_table import create_into_table, get_into_table
@@ -310,7 +310,7 @@ class RowUndo:
             record = TABLE_RECORDS.get(self.data.catalog, str(chunk.table_id))  # it has the name for an undrop
             batch.totals.count_skipped(record.name if record and record.names else str(past_table.name), rows)
             return None
-        name = str(name_of(self.data.catalog, table))
+        name = self.data.catalog.name_of(table)
         if table.table_id != self.source.successors.get(past_table.uuid):
             raise RewindError(f"Table {name} was restored while the undo ran.", "Run the undo again.")
         return UndoneTable(table, name, None if self.job.row.dry_run else self._into(past_table))

@@ -253,15 +253,8 @@ class ArchiveLoop:
             self._lease = WriterLease(vault, data_dir, self._report_token, host.seconds, host.sleep)
         lease = self._lease
         vault = WritableVault(vault, lease)
-        shipper = Shipper(
-            vault,
-            self._tail,
-            request.cluster_id,
-            self._now_ms,
-            host.seconds,
-            lease=lease,
-            repair_tail=self._repair_tail,
-        )
+        tail, repair_tail, cluster_id = self._tail, self._repair_tail, request.cluster_id
+        shipper = Shipper(vault, tail, cluster_id, self._now_ms, host.seconds, lease=lease, repair_tail=repair_tail)
         opened = _OpenVault(vault, lease, shipper, Maintenance(shipper, host.executor, host.seconds, self._pipe.send))
         self._begin(opened, known)
         for directory in (LOG, MARKS, FILTERS) if vault.traits.has_leftovers else ():
@@ -286,16 +279,15 @@ class ArchiveLoop:
                 last_index <= archived_index or last_index == self._request.noted_index
             )
 
+        begin = partial(shipper.begin, is_known=True, start_after=start_after, known=known, wrote=wrote)
         try:
-            shipper.begin(is_known=True, start_after=start_after, known=known, wrote=wrote)
+            begin()
         except HistoryMismatch as error:
             if other_writer := lease.other_writer():
                 error.message = f"{error.message} {other_writer} was the last one to write there."
             raise
         if not self._has_lease and lease.acquire():
-            shipper.begin(
-                is_known=True, start_after=start_after, known=known, wrote=wrote
-            )  # the other server may have written meanwhile
+            begin()  # the other server may have written meanwhile
         self._has_lease = True
 
     def _report_ready(self, opened: _OpenVault) -> None:

@@ -25,7 +25,6 @@ INCREMENTAL_FORMAT: Final = 2  # of incremental backups' manifests
 FULL: Final = "full"
 INCREMENTAL: Final = "incremental"
 DELETED: Final = b""  # stands for the row of a deleted key in the blocks of an incremental table
-MAX_BLOCKS: Final = 10_000_000
 LOG_START: Final = "own-log"  # what plans call the state before a server's local log
 _LINKS: Final = ("previous", "ancestors")  # fields that `chains` fills in and that are not stored
 _HEX: Final = re.compile(r"(?:[0-9a-f]{2})*")
