@@ -36,7 +36,6 @@ APPLY_TIME_SLICE_S: Final = 0.002  # time slice for applying packed rows before 
 
 
 def rocks_settings(directory: DataDirectory, cache_bytes: int, compression: str) -> RocksSettings:
-    """Returns the storage engine's settings for a data directory."""
     memtable, room = measure(directory.path).memtable_bytes, partial(compaction_room_bytes, directory.path)
     return RocksSettings(cache_bytes, memtable, compression=compression, is_main=True, room_bytes=room)
 

@@ -172,7 +172,6 @@ def _path(top: str, table: RebuiltTable) -> str:
 
 
 def encode_table_info(catalog: Catalog, rebuilt: RebuiltTable) -> bytes:
-    """Encodes a table's .info file."""
     table = rebuilt.table
     database = catalog.databases_by_uuid[table.database]
     info = {

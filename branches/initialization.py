@@ -47,5 +47,4 @@ def detach_effects(
 
 
 def has_passwords(catalog: Catalog) -> bool:
-    """Whether any user has a password."""
     return any(document.has_password for document in USERS.all(catalog).values())

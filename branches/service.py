@@ -426,7 +426,6 @@ class BranchService:
     # -- ports
 
     async def _free_port(self) -> list[socket.socket]:
-        """Listens on the first free port."""
         taken = {branch.record.port for branch in self}
         first = self._settings.branches.first_port
         for port in range(first, first + MAX_PORTS_TRIED):

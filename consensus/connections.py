@@ -102,8 +102,6 @@ class MessageReceiver(Protocol):
 
 @dataclass(slots=True)
 class LinkStatus:
-    """The status of a link, for monitoring."""
-
     member_id: int
     address: str
     is_up: bool = False
@@ -264,7 +262,6 @@ class PeerConnection(TwistedProtocol):
             self.ping()
 
     def abort(self, problem: str) -> None:
-        """Aborts the connection and records the reason."""
         self.problem = self.problem or problem
         self.transport.abortConnection()  # type: ignore[union-attr]
 
@@ -358,7 +355,6 @@ class PeerConnection(TwistedProtocol):
     # -- hooks for the two directions
 
     def on_authenticated(self) -> None:
-        """Called once the peer is authenticated."""
         raise NotImplementedError
 
     def on_refused(self, refusal: LinkRefused) -> None:
@@ -372,7 +368,6 @@ class PeerConnection(TwistedProtocol):
         raise NotImplementedError
 
     def on_closed(self, problem: str) -> None:
-        """Called when the connection has closed."""
         raise NotImplementedError
 
 

@@ -253,7 +253,6 @@ class RaftCore(RaftState):
         HANDLERS[self.role][Kind.UNREACHABLE](self, Message(Kind.UNREACHABLE, sender=member))
 
     def report_snapshot(self, member: int, delivered: bool) -> None:
-        """Reports the outcome of a snapshot transfer."""
         message = Message(Kind.SNAPSHOT_STATUS, sender=member, reject=not delivered)
         HANDLERS[self.role][Kind.SNAPSHOT_STATUS](self, message)
 

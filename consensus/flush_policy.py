@@ -55,7 +55,6 @@ class FlushPolicy:
         self._last_s = now_s - self.every_s + SPACE_RETRY_S
 
     def flushed(self, durable_index: int, now_s: float) -> None:
-        """Records a completed flush."""
         self.durable_index = durable_index
         self._last_s = now_s
 

@@ -175,7 +175,6 @@ def on_heartbeat_reply(raft: RaftState, message: Message) -> None:
 
 
 def on_snapshot_status(raft: RaftState, message: Message) -> None:
-    """Handles the outcome of a snapshot transfer."""
     progress = raft.tracker.progress.get(message.sender)
     if progress is None or progress.flow is not Flow.SNAPSHOT:
         return

@@ -84,8 +84,6 @@ REPLY_KINDS: Final = frozenset(
 
 
 class EntryKind(IntEnum):
-    """The type of an entry's data."""
-
     NORMAL = 0
     CONF_CHANGE = 1
     CONF_CHANGE_V2 = 2
@@ -200,12 +198,10 @@ class ConfChange(msgspec.Struct, frozen=True, array_like=True):
 
     @property
     def leaves_joint(self) -> bool:
-        """Whether this change ends a joint configuration."""
         return self.transition is Transition.AUTO and not self.changes
 
     @property
     def enters_joint(self) -> bool:
-        """Whether this change needs a joint configuration."""
         return self.transition is not Transition.AUTO or len(self.changes) > 1
 
     @property

@@ -161,7 +161,6 @@ class Node:
 
     @property
     def leader_id(self) -> int | None:
-        """The ID of the leader, if known."""
         return self.core.leader_id or None
 
     @property
@@ -295,7 +294,6 @@ class Node:
         self._guard(self.core.report_unreachable, member)
 
     def report_snapshot(self, member: int, delivered: bool) -> None:
-        """Reports whether a snapshot has reached `member`."""
         self._guard(self.core.report_snapshot, member, delivered)
 
     def transfer_leadership(self, member: int) -> None:

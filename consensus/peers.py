@@ -88,7 +88,6 @@ class PeerLink:
         self._is_open = True
 
     def connect(self) -> None:
-        """Starts a connection attempt."""
         self._retry = None
         self._attempt = self.links.connect(self)
 
@@ -350,7 +349,6 @@ class PeerLinks:
                     self._links[member].connect()
 
     def connect(self, link: PeerLink) -> Any:
-        """Starts a connection attempt for `link`."""
         return self.reactor.connect(link.host, link.port, link, self._tls, self.limits.handshake_timeout_s)
 
     # -- sending
@@ -367,7 +365,6 @@ class PeerLinks:
                 self.reactor.callLater(0, partial(self.member.report_snapshot, message.to, delivered=False))
 
     def on_peer_connected(self, member_id: int) -> None:
-        """A member has connected to this server."""
         link = self._links.get(member_id)
         if link is not None:
             link.connect_now()
@@ -408,7 +405,6 @@ class PeerLinks:
         self.member.report_unreachable(member_id)
 
     def status(self) -> list[LinkStatus]:
-        """The status of all links."""
         found = []
         for link in self._links.values():
             link.status.snapshot = link.snapshot_sender.progress

@@ -14,8 +14,6 @@ Done = Callable[[Exception | None], None]
 
 
 class StateMachine(Protocol):
-    """The state machine to which committed entries are applied."""
-
     @property
     def applied_index(self) -> int: ...
 

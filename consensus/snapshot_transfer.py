@@ -86,8 +86,6 @@ class SnapshotAck(msgspec.Struct, array_like=True, tag="want"):
 
 
 class SnapshotChunk(msgspec.Struct, array_like=True, tag="piece"):
-    """A chunk of the snapshot."""
-
     transfer_id: bytes
     offset: Natural
     data: bytes

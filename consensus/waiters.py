@@ -73,11 +73,9 @@ class EntryWaiters:
         self._fail_where(lambda index, _: index <= log_index, error)
 
     def fail_up_to_term(self, raft_term: int, error: Exception) -> None:
-        """Fails the waiters for entries of `raft_term` or earlier."""
         self._fail_where(lambda _, entry_term: entry_term <= raft_term, error)
 
     def fail(self, error: Exception) -> None:
-        """Fails all waiters."""
         self._fail_where(lambda *_: True, error)
 
     def _fail_where(self, is_lost: Callable[[int, int], bool], error: Exception) -> None:
@@ -170,7 +168,6 @@ class ReadWaiters:
             report_all(callbacks, None)
 
     def fail(self, error: Exception) -> None:
-        """Fails all pending reads."""
         lost = [self.new, *(read.callbacks for read in self._requested.values())]
         lost += [callbacks for _, callbacks in self._to_apply]
         self.new, self._requested, self._to_apply = [], {}, []

@@ -131,7 +131,6 @@ boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _BOOT_CLOCK)
 
 
 def boot_seconds() -> MonotonicSeconds:
-    """`boot_ns` in seconds."""
     return MonotonicSeconds(time.clock_gettime(_BOOT_CLOCK))
 
 

@@ -57,7 +57,6 @@ def first_key(vault: Vault, block: ImageBlock) -> bytes:
 
 
 def read_block(vault: Vault, block: ImageBlock) -> tuple[list[bytes], list[bytes]]:
-    """Returns (keys, rows) of a block."""
     return read_content(vault, block).rows()
 
 

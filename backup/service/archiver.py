@@ -127,8 +127,6 @@ class LogState:
 
 
 class ArchiveStatus:
-    """The archiving state of one vault."""
-
     def __init__(self, document: VaultDocument, began_s: float) -> None:
         self.document = document
         self.began_s = began_s

@@ -45,7 +45,6 @@ class BackupPeers:
         local_summary: Callable[[], BackupSummary | None],
         check_results: Callable[[], Mapping[str, str]],
     ) -> None:
-        """Must be called before the server runs. For `check_results`, see `VaultChecks.results`."""
         self._cluster = cluster
         self._shared_status = shared_status
         shared_status.publish(BACKUPS, lambda: encode_summary(local_summary()))

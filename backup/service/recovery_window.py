@@ -62,7 +62,6 @@ def compute_recovery_window(
 
 
 def describe_window(window: RecoveryWindow, now_ms: int) -> str:
-    """Describes the recovery window for users."""
     if window.since_ms is None:
         return "Nothing can be undone or restored: no checkpoint or backup is followed by a complete log."
     text = f"Queries of the last {format_duration((now_ms - window.since_ms) / 1000)} can be undone."

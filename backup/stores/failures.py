@@ -27,8 +27,6 @@ _DISCONNECTION_TYPES: Final = frozenset(
 
 
 class Failure(Enum):
-    """Why a request has failed."""
-
     BUSY = auto()  # the store asks for a later attempt
     DISCONNECTED = auto()
     TIMED_OUT = auto()  # the request has had its time already

@@ -492,7 +492,6 @@ class WriteSearch:
             self._bulk[table_id] = None, part.origin
 
     def _count_query(self, part: QueryEffects, entry: ScannedEntry, form: QueryForm) -> None:
-        """Counts what a query did in an entry."""
         writes_filter, log_index, time_ms = self._filter, entry.log_index, entry.time_ms
         counts, origin = self._count_rows(part), displayed(part.origin)
         if self._series is not None and part.query.entry < log_index:

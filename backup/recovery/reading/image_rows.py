@@ -88,7 +88,6 @@ class ImageRows:
 
 
 def image_catalog(image: BaseState) -> Catalog:
-    """Builds the catalog of a base state."""
     catalog = Catalog()
     for effect in image.catalog:
         catalog.apply(effect)

@@ -278,7 +278,6 @@ def decode_summaries(
 
 
 def _fields(summaries: Sequence[QuerySummary]) -> list[Column]:
-    """Returns each field of the records as a column."""
     decompress, parts = zstandard.ZstdDecompressor().decompress, []
     try:
         for summary in summaries:

@@ -77,7 +77,6 @@ class TargetScan:
         return {record.table_id: record.name for record in records if record is not None}
 
     def table_name(self, table: Table) -> TableName:
-        """Returns a table's name at the target."""
         return table_name(self.state.catalog, table)
 
 

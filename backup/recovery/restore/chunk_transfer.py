@@ -35,7 +35,6 @@ class ChunksTaken(Command, tag="taken", frozen=True):
 
 
 def chunk_file(folder: Path, number: int) -> Path:
-    """Returns the file for the chunk with that number."""
     return folder / f"{number % MAX_PENDING_CHUNKS}.rows"
 
 

@@ -237,7 +237,6 @@ class LogReplay:
         return effect[1] in self.table_ids if effect[0] in RowEffect.kinds else not self.only_rows
 
     def _apply_alone(self, effects: list[Effect]) -> None:
-        """Applies the entry `log_index`."""
         if not all(map(SystemEffect.includes, effects)):
             self._apply_merged()
         if self.changed is not None:

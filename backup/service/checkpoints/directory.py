@@ -191,7 +191,6 @@ class CheckpointDirectory:
         self.terms = [*before, *terms[goes_on:]]
 
     def discard_terms(self, log_index: int) -> None:
-        """Discards the Raft terms of entries before `log_index`."""
         self.terms = self.terms[max(bisect_right(self.terms, log_index, key=itemgetter(0)) - 1, 0) :]
 
     def _save_terms(self) -> None:

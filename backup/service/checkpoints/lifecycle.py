@@ -552,7 +552,6 @@ def create_checkpoint_manager(
     free_leftovers: Callable[[], bool],
     is_branch: bool = False,
 ) -> CheckpointManager:
-    """Builds a server's checkpoint manager."""
     began_ms = round(datetime.fromisoformat(data.identity.created).timestamp() * 1000)
     return CheckpointManager(
         directory=directory,

@@ -40,8 +40,6 @@ class ReplayPosition(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PositionedCheckpoint:
-    """A checkpoint and its position in the log."""
-
     checkpoint: Checkpoint
     position: ReplayPosition
 

@@ -415,7 +415,6 @@ class ErasureRunner:
             await self._backups.context.sleeper.sleep(POLL_S)
 
     def _states(self) -> dict[str, MemberState | None]:
-        """The state of each member, by name."""
         return {name: self._member.state_of(member_id) for member_id, name in self._member.names().items()}
 
     def _storage(self) -> Iterator[tuple[str, StorageStatus]]:

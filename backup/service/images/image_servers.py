@@ -57,8 +57,6 @@ class ImageServer(Protocol):
 
 
 class LocalImageServer:
-    """Takes the backup on this server."""
-
     def __init__(self, name: str, context: BackupContext, source: ServerData) -> None:
         self.name = name
         self._context = context
@@ -130,7 +128,6 @@ class RemoteImageServer:
     async def _request_until(
         self, request: ImageRequest, states: tuple[str, ...], on_report: Callable[[ImageProgress], None]
     ) -> ImageProgress:
-        """Repeats a request until the member reports one of `states`."""
         sent_s = float("-inf")
         while True:
             if self._cancelled:

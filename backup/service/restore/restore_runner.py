@@ -94,8 +94,6 @@ CLEANUP_QUERY: Final = "cleanup of an unfinished restore"  # the query text in t
 
 
 class RestoreRunner:
-    """Runs one server's restores."""
-
     def __init__(
         self, ports: RestorePorts, documents: SystemDocuments, machine: Machine, is_damaged: Callable[[], bool]
     ) -> None:

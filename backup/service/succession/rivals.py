@@ -154,7 +154,6 @@ class Rivals:
         }
 
     def cluster_ids(self) -> set[str]:
-        """Returns the IDs of all rivals."""
         return {one.cluster_id for _, _, one in self._found() if one.is_rival} | self.writing_predecessors()
 
     def issues(self) -> Iterator[Issue]:

@@ -81,8 +81,6 @@ class FindRelatives(VaultRequest[Standing], tag="list_relatives", frozen=True, k
 
 
 class InspectFamily(VaultRequest[FamilyView], tag="inspect_family", frozen=True, kw_only=True):
-    """Requests the `FamilyView` of a vault."""
-
     succession: Succession
     writer: ServerJob
 

@@ -404,7 +404,6 @@ def _into(given: str | None) -> str | None:
 
 
 def undo_name(job: UndoJob) -> str:
-    """Returns a short name for an undo."""
     queries = job.queries
     if queries:
         more = f" and {len(queries) - SHOWN_QUERIES} more" if len(queries) > SHOWN_QUERIES else ""

@@ -132,7 +132,6 @@ class UndoTotals:
             self._conflicts.append(replace(conflict, before=before, after=after, now=now))
 
     def applied_to(self, job: UndoJob) -> UndoJob:
-        """Returns the document with these totals."""
         return replace(
             job,
             rows=self.rows,

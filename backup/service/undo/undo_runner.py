@@ -75,8 +75,6 @@ PROXIED_WARNING: Final = (
 
 
 class UndoRunner:
-    """Runs the undos of one server."""
-
     def __init__(self, ports: RestorePorts) -> None:
         self.replicated: ReplicatedSource | None = None
         self._ports = ports

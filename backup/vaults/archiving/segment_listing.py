@@ -85,7 +85,6 @@ class SegmentListing:
         return sized
 
     def delete(self, segments: Iterable[SliceName]) -> None:
-        """Deletes segments from the vault."""
         names = [segment.name for segment in segments]
         self._vault.delete_many(names)
         self.damaged.difference_update(names)

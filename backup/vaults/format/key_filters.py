@@ -205,12 +205,10 @@ def describe_entries(entries: Sequence[tuple[int, int, int, bytes]], recorder: Q
 
 
 def filter_name(segment: SliceName) -> str:
-    """The name of the object that holds a segment's filter."""
     return f"{FILTERS}/{segment.name.partition('/')[2]}"
 
 
 def summary_name(segment: SliceName) -> str:
-    """The name of the object that holds a segment's query summary."""
     return filter_name(segment) + QUERIES_SUFFIX
 
 

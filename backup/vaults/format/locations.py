@@ -100,7 +100,6 @@ def directory_creation_error(url: str) -> str:
 
 
 def _resolve_symlinks(url: str) -> str:
-    """Returns the URL with symlinks resolved."""
     directory = local_directory(url)
     return url if directory is None else f"file://{os.path.realpath(directory)}"
 

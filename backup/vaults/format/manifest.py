@@ -325,7 +325,6 @@ def parse_segment_name(name: str, stored_bytes: int = 0) -> SliceName | None:
 
 
 def merged_name(segments: Sequence[SliceName]) -> SliceName:
-    """Returns the name of the segment that results from merging consecutive segments."""
     times = (segments[0].first_ms, max(segment.last_ms for segment in segments))
     return SliceName(segments[0].first_index, segments[-1].last_index, *times)
 

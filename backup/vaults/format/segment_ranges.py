@@ -43,7 +43,6 @@ class IndexRanges:
         return IndexRanges((max(low, first), min(high, last)) for low, high in self)
 
     def gaps(self, first: int, last: int) -> list[tuple[int, int]]:
-        """Returns the missing ranges from `first` to `last`."""
         held = [(0, first - 1), *self.between(first, last), (last + 1, 0)]
         return [(end + 1, begin - 1) for (_, end), (begin, _) in pairwise(held) if end + 1 < begin]
 

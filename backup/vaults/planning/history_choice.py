@@ -52,7 +52,6 @@ def select_history(contents: VaultContents, chosen: str | None = None, target: s
 
 
 def describe_fork(histories: Sequence[LogHistory]) -> str:
-    """Describes a fork for the user."""
     described = "; ".join(history.describe(format_time(history.last_ms)) for history in histories)
     return (
         "Two servers wrote into this vault, one of them started from a copy of the other's data directory. After "

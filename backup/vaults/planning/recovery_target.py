@@ -106,7 +106,6 @@ def parse_recovery_target(text: str, now_ms: int) -> RecoveryTarget:
 
 
 def describe_target(text: str) -> str:
-    """Words a recovery target for a message."""
     name = text.removeprefix("image:")
     return text if name == text else f"base backup {name}"
 

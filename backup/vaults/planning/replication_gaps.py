@@ -28,8 +28,6 @@ LOOKAHEAD_MS: Final = 60_000  # an outage is recorded within this time of the ne
 
 
 class GapReport(GapPeriod):
-    """A gap as reported to users."""
-
     table: str
 
 

@@ -67,7 +67,6 @@ def find_misdirection(vault: Vault) -> str:
 
 
 def has_predecessor(vault: Vault) -> bool:
-    """Whether a location is that of a successor."""
     with suppress(DamagedLabel):
         return is_successor_location(vault.url) or "predecessor" in (vault.label() or {})
     return False
