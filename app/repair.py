@@ -224,13 +224,8 @@ class _Repair:
             installed_snapshot(rows)
         except StorageDamaged as error:
             return Damage.of(error, rows)
-        request = CheckStorage(
-            rows=rows,
-            log_index=self._state.first_index - 1,
-            scratch=self._directory.scratch(),
-            is_live=True,
-            only_files=only_files or None,
-        )
+        scratch, log_index, files = self._directory.scratch(), self._state.first_index - 1, only_files or None
+        request = CheckStorage(rows=rows, log_index=log_index, scratch=scratch, is_live=True, only_files=files)
         while (result := Check(request).finish()).rows and not only_files and errors.take_unconfirmed(result):
             time.sleep(RETRY_S)
         return result.rows

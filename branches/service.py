@@ -471,13 +471,8 @@ def create_branch_service(
         catalog=lambda: context.machine.catalog,
         erasures=lambda: tuple(context.documents.all(ERASURE_LIST).values()),
     )
-    builder = BranchBuilder(
-        launcher=context.launcher,
-        history=history,
-        in_thread=deferToThread,
-        pause=partial(deferLater, context.reactor),
-        now_ms=now_ms,
-    )
+    launcher, pause = context.launcher, partial(deferLater, context.reactor)
+    builder = BranchBuilder(launcher=launcher, history=history, in_thread=deferToThread, pause=pause, now_ms=now_ms)
     return BranchService(context.settings, directory.path, host, builder)
 
 

@@ -102,13 +102,8 @@ class _Draft:
 
     def finish(self, auto_leave: bool = False) -> ChangeResult:
         """Validates and returns the changed membership."""
-        membership = Membership(
-            frozenset(self.voters),
-            frozenset(self.outgoing),
-            frozenset(self.learners),
-            frozenset(self.learners_next),
-            auto_leave,
-        )
+        voters, outgoing = frozenset(self.voters), frozenset(self.outgoing)
+        membership = Membership(voters, outgoing, frozenset(self.learners), frozenset(self.learners_next), auto_leave)
         progress = dict(sorted(self.progress.items()))
         _check(membership, progress)
         return membership, progress

@@ -57,16 +57,9 @@ def _table_image(image: CheckpointReader, table: Table, stored: list[StoredBlock
     rows, counted = sum(one.block.rows for one in stored), image.count(table.table_id)
     if rows != counted:
         raise UnfitArchive(f"Table {table.name} has {rows} rows in the checkpoint, but {counted} counted.")
-    return TableImage(
-        table.table_id,
-        table.uuid,
-        image.catalog.database_name(table),
-        table.name,
-        rows,
-        sum(one.block.row_bytes for one in stored),
-        "",
-        tuple(one.block for one in stored),
-    )
+    database, blocks = image.catalog.database_name(table), tuple(one.block for one in stored)
+    row_bytes = sum(block.row_bytes for block in blocks)
+    return TableImage(table.table_id, table.uuid, database, table.name, rows, row_bytes, "", blocks)
 
 
 class RangeResult(NamedTuple):

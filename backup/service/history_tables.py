@@ -125,12 +125,8 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable
         )
         lists_kept = writes_filter.only_drops and env.permissions is None  # as `undrop --list` does for `admin`
         kept = frozenset(catalog.name_of(one.table) for one in catalog.kept.values() if lists_kept)
-        work = reader.run(
-            FindWrites(filter=writes_filter, since=since, until=until, kept=kept),
-            since or format_time(writes_filter.from_ms),
-            user=env.user,
-            on_progress=on_progress,
-        )
+        request = FindWrites(filter=writes_filter, since=since, until=until, kept=kept)
+        work = reader.run(request, since or format_time(writes_filter.from_ms), user=env.user, on_progress=on_progress)
         report: WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
         unknown = _unknown_names(catalog, writes_filter, report)

@@ -48,13 +48,11 @@ def compute_recovery_window(
         full.append(checkpoints_since_ms)
     if full:
         return RecoveryWindow(min(full))
-    by_table = {
-        f"{database}.{table}": min(
-            (window.since_ms for window in windows if {database, f"{database}.{table}"} & {*window.selection}),
-            default=None,
-        )
-        for database, table in tables
-    }
+
+    def earliest(*names: str) -> int | None:
+        return min((window.since_ms for window in windows if {*names} & {*window.selection}), default=None)
+
+    by_table = {f"{database}.{table}": earliest(database, f"{database}.{table}") for database, table in tables}
     since_ms = min((since_ms for since_ms in by_table.values() if since_ms is not None), default=None)
     return RecoveryWindow(
         since_ms, {name: later for name, later in by_table.items() if since_ms is not None and later != since_ms}

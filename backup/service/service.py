@@ -53,6 +53,7 @@ from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus,
 from rewinddb.backup.service.vault_progress import VaultProgress
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner, describe_task
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
+from rewinddb.model.documents import Collection
 from rewinddb.model.issue import Issue
 from rewinddb.reql.context.env import Env
 from rewinddb.server import VERSION
@@ -60,8 +61,8 @@ from rewinddb.server.cluster.cluster import Cluster
 from rewinddb.server.cluster.control_messages import Control
 from rewinddb.server.cluster.shared_status import SharedStatus
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.documents import Collection
-from rewinddb.server.jobs.queue import Job, JobDocument, JobQueue, LogEvent, Work
+from rewinddb.server.jobs.documents import LogEvent
+from rewinddb.server.jobs.queue import Job, JobDocument, JobQueue, Work
 from rewinddb.server.jobs.sleeper import Sleeper
 from rewinddb.storage.compactions import COMPACTIONS
 from rewinddb.storage.engine_activity import is_compacting

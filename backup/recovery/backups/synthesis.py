@@ -39,14 +39,8 @@ def synthesise(
                 rebuilt, _ = RawSource(vault, plan).rebuild_with_indexes(scratch, progress)
             else:
                 rebuilt = RawSource(vault, plan).rebuild(scratch, progress)
-        request = CaptureRequest(
-            name(rebuilt.time_ms, rebuilt.log_index),
-            plan.image.cluster_id,
-            rebuilt.raft_term,
-            rebuilt.time_ms,
-            version,
-            parent=plan.image.image,
-        )
+        made, base = name(rebuilt.time_ms, rebuilt.log_index), plan.image
+        request = CaptureRequest(made, base.cluster_id, rebuilt.raft_term, rebuilt.time_ms, version, parent=base.image)
 
         def report(what: str, rows: int, size: int) -> None:
             what, rows = ("indexes", rebuilt.rows) if what == ENTRIES_PHASE else (what, rows)

@@ -240,12 +240,9 @@ class UndoTargets:
                 self._singles.setdefault(QueryId(name.entry, name.position), []).append(name)
         self._ranges = [name for name in undo_filter.names if name.last]
         self._origins: dict[QueryId, Hashable] = {}  # the origin or shape of the first query of each range
-        self._is_narrowed = bool(undo_filter.names) and (
-            undo_filter.address is not None
-            or bool(undo_filter.tags)
-            or undo_filter.from_ms > 0
-            or undo_filter.to_ms < sys.maxsize
-        )
+        has_period = undo_filter.from_ms > 0 or undo_filter.to_ms < sys.maxsize
+        is_limited = undo_filter.address is not None or bool(undo_filter.tags) or has_period
+        self._is_narrowed = bool(undo_filter.names) and is_limited
         self._period_entries = range(0)  # from the first to the latest entry in the period that an ID covers
         self._seen: set[Hashable] = set()  # IDs whose queries are in the log
         self._with_rows: set[Hashable] = set()  # IDs that wrote rows, whether or not the filter matches them

@@ -362,12 +362,9 @@ class WriteSearch:
             return row
         totals = group.totals
         largest = LargestQuery(str(group.with_limits(totals.largest, self._filter.key)), totals.largest_rows)
-        return structs.replace(
-            row,
-            address=min(totals.addresses) if len(totals.addresses) == 1 else "",
-            addresses=len(totals.addresses),
-            largest=largest if largest.rows >= MIN_LARGEST_ROWS else UNSET,
-        )
+        address = min(totals.addresses) if len(totals.addresses) == 1 else ""
+        shown = largest if largest.rows >= MIN_LARGEST_ROWS else UNSET
+        return structs.replace(row, address=address, addresses=len(totals.addresses), largest=shown)
 
     def searched(self) -> tuple[dict[int, list[str]], int]:
         """Returns the names of the listed tables by ID, and the first entry of the period that the user may see."""

@@ -97,13 +97,8 @@ class PastTable(Struct, frozen=True, kw_only=True):
             definition = TableDefinition.of(table)
         except ValidationError as error:
             raise UnfitArchive(f"The unique indexes or the row expiry of {name} cannot be used: {error}.") from error
-        return cls(
-            table_id=table.table_id,
-            uuid=str(table.uuid),
-            name=name,
-            database_uuid=str(table.database),
-            definition=definition,
-        )
+        uuid, database_uuid = str(table.uuid), str(table.database)
+        return cls(table_id=table.table_id, uuid=uuid, name=name, database_uuid=database_uuid, definition=definition)
 
 
 def scan_to_target(source: RestoreSource) -> TargetScan:

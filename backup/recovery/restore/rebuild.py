@@ -147,14 +147,8 @@ def _replay(
         machine.flush()
         requested = machine.catalog.tables if table_ids is None else table_ids
         counts = {one: machine.store.count(one) if one in machine.catalog.tables else 0 for one in requested}
-    return RebuildResult(
-        replay.log_index,
-        replay.raft_term or plan.image.raft_term,
-        replay.time_ms or plan.image.time_ms,
-        replay.entries,
-        machine.catalog,
-        counts,
-    )
+    raft_term, time_ms = replay.raft_term or plan.image.raft_term, replay.time_ms or plan.image.time_ms
+    return RebuildResult(replay.log_index, raft_term, time_ms, replay.entries, machine.catalog, counts)
 
 
 def replay_more_tables(

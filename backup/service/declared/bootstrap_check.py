@@ -106,12 +106,8 @@ class BootstrapCheck:
         succession = succession_of(self._server.documents.catalog(), self._cluster_id)
         if not succession.is_current or ((vault := self._vault()) and (not vault.claimed or self._agrees_with(vault))):
             return None
-        return TryBootstrap(
-            settings=self._settings,
-            declared=self._all_declared,
-            succession=succession,
-            vaults=[one.access for one in self._vaults()],
-        )
+        vaults = [one.access for one in self._vaults()]
+        return TryBootstrap(settings=self._settings, declared=self._all_declared, succession=succession, vaults=vaults)
 
     def _agrees_with(self, vault: VaultDocument) -> bool:
         section, row = self._settings, vault.access

@@ -128,11 +128,7 @@ class PurgeRunner:
     ) -> None:
         backups = self._backups
         ref = VaultRef(vault.access, is_known=True, cluster_id=backups.context.cluster_id)
-        request = PurgeVault(
-            vault=ref,
-            writer=ServerJob(backups.context.data_dir),
-            image=backup.images[0].image,
-            predecessors=predecessors,
-        )
+        writer = ServerJob(backups.context.data_dir)
+        request = PurgeVault(vault=ref, writer=writer, image=backup.images[0].image, predecessors=predecessors)
         deleted = await job.wait_for(backups.tasks.run(request))
         await self._documents.change(partial(mark_expired, vault.name, deleted))

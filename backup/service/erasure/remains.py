@@ -111,9 +111,5 @@ def in_vault(vault: VaultDocument, listing: VaultListing | None, now_ms: int) ->
     newer = plural(max(policy.minimum_images, policy.keep_images or 0), "newer backup")
     if policy.keep_full is not None:
         newer += f" and {plural(policy.keep_full, 'full backup')}"
-    yield Remainder(
-        where=where,
-        what=what,
-        until=f"they expire, which takes {newer} from the next full one on",
-        not_before=Timestamp.at(max(ends_ms)) if ends_ms else None,
-    )
+    until = f"they expire, which takes {newer} from the next full one on"
+    yield Remainder(where=where, what=what, until=until, not_before=Timestamp.at(max(ends_ms)) if ends_ms else None)

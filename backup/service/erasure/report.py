@@ -137,12 +137,9 @@ def joined_reports(job: ErasureJob, reports: Sequence[ErasureJob]) -> ErasureJob
                 table, rows=rows + table.rows, versions=versions + table.versions
             )
     tables = {one.table: one for one in sorted(totals.values(), key=lambda one: (one.rows, one.versions))}
-    return replace(
-        job,
-        rows=sum(one.rows for one in tables.values()),
-        tables=[tables[name] for name in sorted(tables)],
-        warnings=sorted({warning for report in reports for warning in report.warnings}),
-    )
+    rows = sum(one.rows for one in tables.values())
+    warnings = sorted({warning for report in reports for warning in report.warnings})
+    return replace(job, rows=rows, tables=[tables[name] for name in sorted(tables)], warnings=warnings)
 
 
 def _describe_unknown(job: ErasureJob, positions: Sequence[int]) -> Iterator[str]:

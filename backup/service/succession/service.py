@@ -56,13 +56,8 @@ class SuccessionService:
         writers = RunningWriters(server, backups)
         self.startup_check = StartupCheck(server, self.fence, writers.hold_jobs)
         documents = server.documents
-        queue = JobQueue(
-            ROLE_CHANGES,
-            documents,
-            seconds=server.launcher.seconds,
-            work=RoleChanger(backups, self.fence, self._rivals, writers).run,
-            describe=describe_role_change,
-        )
+        seconds, changer = server.launcher.seconds, RoleChanger(backups, self.fence, self._rivals, writers)
+        queue = JobQueue(ROLE_CHANGES, documents, seconds=seconds, work=changer.run, describe=describe_role_change)
         server.system_tables.add(
             job_table(queue, lambda change: parse_role_change(change, documents.now_ms()), failed="role change failed"),
             SystemTable(SUCCESSION.name, self._rows),

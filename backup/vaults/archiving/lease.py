@@ -303,12 +303,8 @@ class WriterLease:
         self._own_token = token  # set first: the token may be stored even if the write fails
         self._own_text = json.dumps({**self._identity, "number": self._number()}).encode()
         try:
-            self._vault.put_stored(
-                token.name,
-                seal(token.name, self._own_text, self._vault.keyring).stored,
-                sync_directory=True,
-                is_new=True,
-            )
+            sealed = seal(token.name, self._own_text, self._vault.keyring)
+            self._vault.put_stored(token.name, sealed.stored, sync_directory=True, is_new=True)
         except UnfitArchive:
             self._yield_to_clone()
 

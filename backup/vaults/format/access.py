@@ -107,15 +107,8 @@ def open_vault(access: VaultAccess, *, retries: bool = True, is_patient: bool = 
     keyring = _keyring(access)
     options = partial(_client_options, access)
     delays_s = RETRY_DELAYS_S if retries else ()
-    return Vault(
-        access.url,
-        options,
-        keyring,
-        access.level,
-        delays_s,
-        index_entries=access.index_entries,
-        is_patient=retries and is_patient,
-    )
+    entries, is_patient = access.index_entries, retries and is_patient
+    return Vault(access.url, options, keyring, access.level, delays_s, index_entries=entries, is_patient=is_patient)
 
 
 def check_files(access: VaultAccess, *, with_variables: bool = False) -> None:

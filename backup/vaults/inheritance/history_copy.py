@@ -47,12 +47,8 @@ def copy_history(
         problems += [f"the log indexes {first} to {last} cannot be restored from {target.url}" for first, last in gaps]
     if misdirection := find_misdirection(target):
         problems.append(misdirection)
-    return CopyResult(
-        sum(one.images for one in results),
-        sum(one.objects for one in results),
-        sum(one.bytes for one in results),
-        tuple(problems),
-    )
+    images, objects = sum(one.images for one in results), sum(one.objects for one in results)
+    return CopyResult(images, objects, sum(one.bytes for one in results), tuple(problems))
 
 
 def _survey_history(vault: Vault, running_since_ms: int | None = None) -> Restorable:

@@ -74,12 +74,8 @@ def copy_vault(
     with check_still_mounted(target):
         add_erasures(target, read_erasures(source))  # first, so that no row is ever there without its erasure
         contents = without_wrong_rows(list_source(source))
-        requested = [
-            image
-            for image in contents.images
-            if (images is None or image.image in images)
-            and (running_since_ms is None or image.time_ms < running_since_ms)
-        ]
+        named = (image for image in contents.images if images is None or image.image in images)
+        requested = [image for image in named if running_since_ms is None or image.time_ms < running_since_ms]
         needed = {one.image: one for image in requested for one in image.chain}  # parents first
         return _Copier(source, target, progress).run(replace(contents, images=tuple(needed.values())))
 

@@ -80,12 +80,8 @@ def plan_joined_expiry(
             for ancestor in image.ancestors:
                 kept.setdefault(ancestor.image, f"the base backup {image.image} depends on it")
     justifying = qualifying_images([one for one in shared if one.image in kept], policy, now_ms)
-    return JoinedPlan(
-        *divmod(plan.promised_index, GENERATION_SPAN),
-        kept,
-        frozenset(one.image for one in justifying),
-        frozenset(covered),
-    )
+    names = frozenset(one.image for one in justifying)
+    return JoinedPlan(*divmod(plan.promised_index, GENERATION_SPAN), kept, names, frozenset(covered))
 
 
 def _clock_shifts(generations: Sequence[Generation]) -> list[int]:

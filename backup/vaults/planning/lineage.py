@@ -451,12 +451,8 @@ class Lineage:
         """
         is_discarded = archive.cluster_id in self.discarded
         related = {one.cluster_id for one in self.relatives(archive)} if is_discarded else set()
-        return [
-            one
-            for one in self.archives
-            if (self.is_claimed(one) or one.cluster_id in successors)
-            and (one.cluster_id in related or archive in self.predecessors(one))
-        ]
+        claimed = (one for one in self.archives if self.is_claimed(one) or one.cluster_id in successors)
+        return [one for one in claimed if one.cluster_id in related or archive in self.predecessors(one)]
 
     def protections(self, archive: ClusterArchive, uptime_s: int) -> dict[str, str]:
         """Decides whether a cluster may delete the backups of its predecessors.

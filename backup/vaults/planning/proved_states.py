@@ -171,13 +171,9 @@ def _read_ahead(gaps: ReplicationGaps, later: Log, log_index: int) -> Iterator[N
 def _unproved(name: str, gap: ReplicationGap, is_pending: bool) -> Verdict:
     since = format_time(gap.since_ms) if gap.since_ms else None
     until = None if gap.until_ms is None else format_time(gap.until_ms)
-    return Verdict(
-        table=name,
-        gap={"table": name, "since": since, "until": until},
-        before=format_time(gap.since_ms - 1) if gap.since_ms else None,
-        after=until,
-        is_pending=is_pending,
-    )
+    report: GapReport = {"table": name, "since": since, "until": until}
+    before = format_time(gap.since_ms - 1) if gap.since_ms else None
+    return Verdict(table=name, gap=report, before=before, after=until, is_pending=is_pending)
 
 
 def unproved_tables(image: ImageManifest) -> set[int]:
