@@ -13,14 +13,8 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.interfaces import IReactorTime
 from twisted.internet.task import deferLater
 
+from rewinddb.app import initial_data
 from rewinddb.app.assembly import Assembly
-from rewinddb.app.initial_data import (
-    check_password,
-    guarded_address,
-    initial_effects,
-    read_password_file,
-    warn_about_open_port,
-)
 from rewinddb.app.new_cluster.separation import recovery_effects, separation_effects
 from rewinddb.branches.accounts import ServerAccounts, account_effects
 from rewinddb.model.catalog import Catalog
@@ -64,7 +58,7 @@ class Lifecycle:
     async def _start(self) -> None:
         server = self._server
         file = server.settings.admin.reset_password_file
-        new_password = read_password_file(file, "reset_password_file") if file else ""
+        new_password = initial_data.read_password_file(file, "reset_password_file") if file else ""
         server.system_tables.server_info = replace(
             server.system_tables.server_info, cluster_port=server.cluster_service.listen()
         )
@@ -97,8 +91,8 @@ class Lifecycle:
         server.drivers.guard_queries(
             server.readers.memory, server.machine.store.states, server.readers.on_long_step, has_written
         )
-        check_password(server.settings, server.clients.login.needs_password())
-        server.system_tables.guarded_address = guarded_address(server.settings)
+        initial_data.check_password(server.settings, server.clients.login.needs_password())
+        server.system_tables.guarded_address = initial_data.guarded_address(server.settings)
         driver = server.settings.driver
         if server.inherited.sockets:  # a branch's clients have connected already, and do not wait for "Server ready"
             self._announce_port(server.inherited.sockets[0].getsockname()[1])
@@ -112,7 +106,7 @@ class Lifecycle:
             log.warning("the password of admin was not reset, because this cluster is demoted or replaced")
         elif new_password:
             await reset_password(new_password, server.evaluator, server.fibers, server.reactor)
-        warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
+        initial_data.warn_about_open_port(server.settings, server.listener.port, server.clients.login.needs_password())
         server.readers.begin()
         await server.features.branches.begin()
         server.features.integrity.update_compactions()
@@ -128,9 +122,8 @@ class Lifecycle:
         """Writes the initial data if this server leads. With several founders, any later leader may do it instead."""
         server, cluster_service = self._server, self._server.cluster_service
         while True:
-            effects = (
-                list(initial_effects(server.machine.catalog, server.settings.admin)) if server.node.can_serve else []
-            )
+            catalog, admin = server.machine.catalog, server.settings.admin
+            effects = list(initial_data.initial_effects(catalog, admin)) if server.node.can_serve else []
             is_new = cluster_service.is_empty
             if not effects and not is_new:
                 return

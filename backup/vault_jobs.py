@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
+from rewinddb.backup import vault_requests
 from rewinddb.backup.images.capture import capture as capture_image
 from rewinddb.backup.images.consolidation import consolidate as consolidate_chains
 from rewinddb.backup.images.expire import delete_failed_image
@@ -21,32 +22,6 @@ from rewinddb.backup.recovery.backups.incremental import capture_incremental
 from rewinddb.backup.recovery.backups.synthesis import synthesise as synthesise_image
 from rewinddb.backup.recovery.checks.verify_history import verify_history
 from rewinddb.backup.stores.factory import import_client
-from rewinddb.backup.vault_requests import (
-    CapturedImage,
-    CaptureImage,
-    CheckAccess,
-    ConfirmImage,
-    ConsolidateImages,
-    ConsolidationReport,
-    DeleteImages,
-    DeletionReport,
-    DrillReport,
-    ExpireImages,
-    FindDeleted,
-    HoldReport,
-    ImagesRequest,
-    ListVault,
-    ProbeVault,
-    RunDrill,
-    SetHolds,
-    SyncReport,
-    SyncVault,
-    SynthesiseImage,
-    VaultOpened,
-    VerifySummary,
-    VerifyVault,
-    WriteImage,
-)
 from rewinddb.backup.vaults.archiving.writers import writing_to
 from rewinddb.backup.vaults.format.access import open_vault
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
@@ -78,7 +53,9 @@ def progress_reporter(pipe: SimplePipe) -> Progress:
     return lambda what, done, total: pipe.step(what if what in PROGRESS_PHASES else "rows", done, total)
 
 
-def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) -> CapturedImage:
+def capture(
+    request: vault_requests.CaptureImage, pipe: WorkerPipe[vault_requests.VaultOpened, vault_requests.WriteImage]
+) -> vault_requests.CapturedImage:
     opened = open_vault(request.vault.access)
     is_known = request.vault.is_known or request.label is not None  # only the leader claims a vault
     claim_location(
@@ -88,7 +65,7 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
     if request.label is not None:
         _check_label(opened, label, request.label)
     with writing_to(opened, request.writer) as vault:
-        pipe.send(VaultOpened(label))
+        pipe.send(vault_requests.VaultOpened(label))
         while (command := pipe.latest_command(timeout_s=60)) is None:
             pass  # this process exits if the server does
         with CheckpointReader(command.checkpoint) as checkpoint:
@@ -99,17 +76,18 @@ def capture(request: CaptureImage, pipe: WorkerPipe[VaultOpened, WriteImage]) ->
                     checkpoint, vault, command.image, command.incremental, pipe.progress
                 )
         _finish_image(vault, command.image.image, command.hold)
-        return CapturedImage(summarize_image(captured.manifest), captured.sha256, reason)
+        return vault_requests.CapturedImage(summarize_image(captured.manifest), captured.sha256, reason)
 
 
-def confirm_image(request: ConfirmImage, pipe: SimplePipe) -> CapturedImage | None:
+def confirm_image(request: vault_requests.ConfirmImage, pipe: SimplePipe) -> vault_requests.CapturedImage | None:
     vault = request.writer.attach(request.vault.open())  # the lease is needed only if something remains to be written
     for image in reversed(list_contents(vault).images):
         if (image.log_index, list(image.selection), image.parent) == (request.log_index, request.selection, None):
             confirm_written(vault, image)
             vault.put_marker(finished_name(image.image))
             _finish_image(vault, image.image, request.hold)
-            return CapturedImage(summarize_image(image), digest(vault.get_stored(manifest_name(image.image))))
+            sha256 = digest(vault.get_stored(manifest_name(image.image)))
+            return vault_requests.CapturedImage(summarize_image(image), sha256)
     return None
 
 
@@ -128,7 +106,7 @@ def _finish_image(vault: WritableVault, image: str, is_held: bool) -> None:
     _check_erasure_list(vault, image)
 
 
-def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
+def check_access(request: vault_requests.CheckAccess, pipe: SimplePipe) -> None:
     vault = open_vault(request.vault.access)
     _check_label(vault, vault.label(), request.label)
     directory = local_directory(vault.url)
@@ -138,17 +116,17 @@ def check_access(request: CheckAccess, pipe: SimplePipe) -> None:
         )
 
 
-def probe(request: ProbeVault, pipe: SimplePipe) -> None:
+def probe(request: vault_requests.ProbeVault, pipe: SimplePipe) -> None:
     import_client(request.vault.access.url)
     pipe.progress("request", 0, 0)
     open_vault(request.vault.access).label()
 
 
-def look(request: ListVault, pipe: SimplePipe) -> VaultListing:
+def look(request: vault_requests.ListVault, pipe: SimplePipe) -> VaultListing:
     return list_vault(request.vault.open(is_patient=False), request.known_mark)
 
 
-def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
+def find_deleted(request: vault_requests.FindDeleted, pipe: SimplePipe) -> list[str]:
     vault = request.vault.open()
     found = deleted_images(vault, (one for one in request.images if one not in request.inherited))
     for url in sorted(set(request.inherited.values())):
@@ -158,12 +136,12 @@ def find_deleted(request: FindDeleted, pipe: SimplePipe) -> list[str]:
     return found
 
 
-def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
+def expire(request: vault_requests.ExpireImages, pipe: SimplePipe) -> vault_requests.DeletionReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         options = (request.retention, request.now_ms, request.dry_run, request.running_since_ms)
         work = partial(expire_history, vault, *options, progress_reporter(pipe), retires=request.retires)
         result = repeat_after_deletions(vault, work)
-    return DeletionReport(
+    return vault_requests.DeletionReport(
         images=list(result.expiry.images),
         slices=len(result.expiry.segments),
         leftovers=list(result.leftovers),
@@ -174,7 +152,7 @@ def expire(request: ExpireImages, pipe: SimplePipe) -> DeletionReport:
     )
 
 
-def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
+def delete(request: vault_requests.DeleteImages, pipe: SimplePipe) -> vault_requests.DeletionReport:
     progress, deleted, consolidated = progress_reporter(pipe), [], []
     with writing_to(request.vault.open(), request.writer) as vault:
         for location, images in _locate_images(vault, request, partial(check_retirable, progress=progress)):
@@ -183,18 +161,18 @@ def delete(request: DeleteImages, pipe: SimplePipe) -> DeletionReport:
             )
             consolidated += repeat_after_deletions(location, work)
             deleted += images
-    return DeletionReport(images=deleted, consolidated=consolidated, dry_run=request.dry_run)
+    return vault_requests.DeletionReport(images=deleted, consolidated=consolidated, dry_run=request.dry_run)
 
 
-def hold(request: SetHolds, pipe: SimplePipe) -> HoldReport:
+def hold(request: vault_requests.SetHolds, pipe: SimplePipe) -> vault_requests.HoldReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         located = [(location, image) for location, images in _locate_images(vault, request) for image in images]
         for location, image in located:
             (holds.hold if request.held else holds.release)(location, image)
-    return HoldReport([image for _, image in located], request.held)
+    return vault_requests.HoldReport([image for _, image in located], request.held)
 
 
-def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
+def verify(request: vault_requests.VerifyVault, pipe: SimplePipe) -> vault_requests.VerifySummary:
     vault = request.writer.attach(request.vault.open())  # without the lease, it checks but records nothing
     report = verify_history(
         vault, request.depth, progress_reporter(pipe), request.scratch, request.part, ERASURE_WAIT_S
@@ -204,7 +182,7 @@ def verify(request: VerifyVault, pipe: SimplePipe) -> VerifySummary:
     return report.summary()
 
 
-def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
+def drill(request: vault_requests.RunDrill, pipe: SimplePipe) -> vault_requests.DrillReport:
     from rewinddb.backup.recovery.checks.drill import drill as run_drill  # loads all ReQL terms, which takes 0.3 s
 
     vault = request.writer.attach(request.vault.open())
@@ -213,7 +191,7 @@ def drill(request: RunDrill, pipe: SimplePipe) -> DrillReport:
     return repeat_after_deletions(vault, work, lambda report: report.problems)
 
 
-def synthesise(request: SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
+def synthesise(request: vault_requests.SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
     with writing_to(request.vault.open(), request.writer) as vault:
         work = partial(
             synthesise_image, vault, request.scratch, image_name, request.server_version, progress_reporter(pipe)
@@ -221,17 +199,17 @@ def synthesise(request: SynthesiseImage, pipe: SimplePipe) -> ImageSummary:
         return summarize_image(repeat_after_deletions(vault, work))
 
 
-def consolidate(request: ConsolidateImages, pipe: SimplePipe) -> ConsolidationReport:
+def consolidate(request: vault_requests.ConsolidateImages, pipe: SimplePipe) -> vault_requests.ConsolidationReport:
     with writing_to(request.vault.open(), request.writer) as vault:
         images = repeat_after_deletions(vault, partial(consolidate_chains, vault, progress_reporter(pipe)))
-    return ConsolidationReport(list(map(summarize_image, images)))
+    return vault_requests.ConsolidationReport(list(map(summarize_image, images)))
 
 
-def sync(request: SyncVault, pipe: SimplePipe) -> SyncReport:
+def sync(request: vault_requests.SyncVault, pipe: SimplePipe) -> vault_requests.SyncReport:
     with writing_to(request.to.open(), request.writer) as target:
         source = request.writer.attach(request.vault.open())
         copied = copy_history(source, target, progress_reporter(pipe), request.running_since_ms)
-    return SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
+    return vault_requests.SyncReport(copied.images, copied.objects, copied.bytes, list(copied.problems))
 
 
 def _lacks_key(vault: Vault, image: str) -> bool:
@@ -255,7 +233,7 @@ def _check_erasure_list(vault: Vault, image: str) -> None:
 
 def _locate_images(
     vault: WritableVault,
-    request: ImagesRequest[Any],
+    request: vault_requests.ImagesRequest[Any],
     check: Callable[[Predecessors, ClusterArchive], None] = lambda predecessors, archive: None,
 ) -> list[tuple[WritableVault, list[str]]]:
     """Groups the named base backups by location. `check` is called for each predecessor that has one."""

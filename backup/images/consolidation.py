@@ -16,15 +16,9 @@ from rewinddb.backup.images.capture_tables import BLOCK_BYTES
 from rewinddb.backup.images.entry_merging import merge_entries
 from rewinddb.backup.images.integrity import Progress, clear_checks, recording_damage
 from rewinddb.backup.images.table_reader import read_rows, regroup, whole_table
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.manifest import FORMAT, ImageManifest, encode, image_name
-from rewinddb.backup.vaults.format.vault_contents import (
-    IMAGES,
-    list_contents,
-    manifest_name,
-    noting_start,
-    wrong_row_images,
-)
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.backup.vaults.planning.history_choice import select_history
 from rewinddb.backup.vaults.planning.restorable import confirm_written
@@ -36,14 +30,14 @@ def consolidate(vault: WritableVault, progress: Progress) -> list[ImageManifest]
 
     Raises UnfitArchive, VaultUnavailable or AmbiguousHistory.
     """
-    contents = select_history(list_contents(vault))
+    contents = select_history(vault_contents.list_contents(vault))
     read_erasures(vault)  # no restore accepts the result without it
     newest = {frozenset(image.selection): image for image in contents.images}
     for orphan in contents.orphans:
         other = newest.get(frozenset(orphan.selection))
         if other is None or other.order < orphan.order:
             raise _refusal(orphan, "a backup that it depends on is missing or damaged")
-    chosen, wrong = [image for image in newest.values() if image.ancestors], wrong_row_images(contents)
+    chosen, wrong = [image for image in newest.values() if image.ancestors], vault_contents.wrong_row_images(contents)
     for image in chosen:
         if image.image in wrong:
             raise _refusal(image, wrong[image.image])
@@ -59,8 +53,8 @@ def _refusal(image: ImageManifest, reason: str) -> UnfitArchive:
 
 def _consolidate(vault: WritableVault, image: ImageManifest, progress: Progress) -> ImageManifest:
     name, began_s = image_name(image.time_ms, image.log_index), time.monotonic()
-    with deleting_on_failure(vault, name), noting_start(vault, name):
-        full = _write_blocks(vault, image, f"{IMAGES}/{name}", progress)
+    with deleting_on_failure(vault, name), vault_contents.noting_start(vault, name):
+        full = _write_blocks(vault, image, f"{vault_contents.IMAGES}/{name}", progress)
         ended_ms = image.began_ms + round((time.monotonic() - began_s) * 1000)
         return store_manifest(vault, replace(full, image=name, parent=image.image, ended_ms=ended_ms)).manifest
 
@@ -71,7 +65,7 @@ def make_full(vault: WritableVault, image: ImageManifest, progress: Progress) ->
     Its manifest is replaced in one step, between writing the new blocks and deleting the old ones. Blocks that a crash
     leaves behind are deleted with the backup.
     """
-    directory = f"{IMAGES}/{image.image}/full-{secrets.token_hex(3)}"
+    directory = f"{vault_contents.IMAGES}/{image.image}/full-{secrets.token_hex(3)}"
     try:
         full = _write_blocks(vault, image, directory, progress)
         confirm_written(vault, image)  # it must not return if it was deleted meanwhile
@@ -81,7 +75,7 @@ def make_full(vault: WritableVault, image: ImageManifest, progress: Progress) ->
             vault.delete_empty(directory)
         raise
     clear_checks(vault, [image.image])
-    vault.replace(manifest_name(image.image), encode(full))
+    vault.replace(vault_contents.manifest_name(image.image), encode(full))
     confirm_written(vault, full)
     vault.delete_many(block.name for block in (*image.blocks, *image.index_blocks))
 

@@ -12,17 +12,10 @@ from contextlib import contextmanager, suppress
 from typing import Final
 
 from rewinddb.backup.images.blocks import read_ahead, read_block
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageBlock, ImageManifest
 from rewinddb.backup.vaults.format.sealing import UnknownKey
 from rewinddb.backup.vaults.format.vault import NotInVault, Vault, VaultUnavailable
-from rewinddb.backup.vaults.format.vault_contents import (
-    DAMAGED,
-    DAMAGED_FILES,
-    IMAGES,
-    image_of,
-    manifest_name,
-    with_dependants,
-)
 from rewinddb.backup.vaults.format.writable import WritableVault
 from rewinddb.model.errors import RewindError, UnfitArchive
 
@@ -67,27 +60,27 @@ def find_damaged(
             vault.put_marker(f"{CHECKS}/{image.image}")
     if record_checks:
         record_damage(vault, damaged)
-    return with_dependants(chains, damaged)
+    return vault_contents.with_dependants(chains, damaged)
 
 
-def record_damage(vault: WritableVault, images: Collection[str], mark: str = DAMAGED_FILES) -> None:
+def record_damage(vault: WritableVault, images: Collection[str], mark: str = vault_contents.DAMAGED_FILES) -> None:
     """Marks base backups as damaged, until a verification finds them intact."""
     clear_checks(vault, images)
     for image in images:
-        if vault.exists(manifest_name(image)):  # otherwise its objects are missing because it was deleted
-            vault.put_marker(f"{IMAGES}/{image}/{mark}")
+        if vault.exists(vault_contents.manifest_name(image)):  # or its objects are missing because it was deleted
+            vault.put_marker(f"{vault_contents.IMAGES}/{image}/{mark}")
 
 
 def record_segments(vault: WritableVault, marked: Collection[str], damaged: Collection[str]) -> None:
     """Changes the set of segments that are marked as damaged."""
     for name in sorted({*damaged} - {*marked}):
-        vault.put_marker(f"{DAMAGED}/{name}")
-    vault.delete_many(f"{DAMAGED}/{name}" for name in marked if name not in damaged)
+        vault.put_marker(f"{vault_contents.DAMAGED}/{name}")
+    vault.delete_many(f"{vault_contents.DAMAGED}/{name}" for name in marked if name not in damaged)
 
 
 def damaged_ancestor(image: BaseState, error: RewindError) -> str | None:
     """Returns the backup in the chain of `image`, possibly itself, whose object an error is about."""
-    name = image_of(error.object_name)
+    name = vault_contents.image_of(error.object_name)
     return name if name and image.needs([name]) else None
 
 

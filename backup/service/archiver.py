@@ -20,28 +20,11 @@ from typing import Final
 from msgspec import UNSET
 from twisted.internet.defer import ensureDeferred
 
+from rewinddb.backup import vault_requests
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.vault_places import place_effects
-from rewinddb.backup.vault_requests import (
-    ArchiveError,
-    ArchiveEvent,
-    ArchiveLog,
-    ArchiveReady,
-    ClaimChanged,
-    DeletionsChecked,
-    EntriesMissed,
-    EntriesNeeded,
-    FetchedEntries,
-    LateSegmentDeleted,
-    LeaseDenied,
-    LeaseRenewed,
-    LocationFound,
-    LogEnd,
-    MaintenanceFailed,
-    SegmentArchived,
-)
 from rewinddb.backup.vaults.format.claims import NewestClaim
 from rewinddb.backup.vaults.format.vault import Label
 from rewinddb.consensus.logstore import LogStore
@@ -133,7 +116,7 @@ class ArchiveStatus:
         self.state = STARTING
         self.error = ""
         self.warning = ""  # a non-fatal problem with the location
-        self.deletions = DeletionsChecked("")
+        self.deletions = vault_requests.DeletionsChecked("")
         self.label: Label | None = None  # once it was read
         self.shipped_index: int | None = None
         self.bytes = 0
@@ -187,7 +170,7 @@ class Archiver:
         self.statuses: dict[str, ArchiveStatus] = {}  # by vault ID
         self._context = context
         self._is_resumed = False
-        self._supervisors: dict[str, Supervisor[ArchiveEvent, LogEnd]] = {}
+        self._supervisors: dict[str, Supervisor[vault_requests.ArchiveEvent, vault_requests.LogEnd]] = {}
         self._state = state
         self._launcher = context.launcher
         self._documents = context.documents
@@ -213,7 +196,7 @@ class Archiver:
                 self._stop_if_stalled(status, last, now_s)
                 self._check_silence(status, now_s)
             elif supervisor.is_due and not status.document.pause:
-                status.deletions = DeletionsChecked("")
+                status.deletions = vault_requests.DeletionsChecked("")
                 supervisor.start(self._request(status.document))
 
     def final_index(self, vault: VaultDocument) -> float:
@@ -328,11 +311,11 @@ class Archiver:
                     status.began_s = self._launcher.seconds() - self.gap_s(status)  # the lag continues from here
                     status.shipped_index = status.label = None
 
-    def _request(self, vault: VaultDocument) -> ArchiveLog:
+    def _request(self, vault: VaultDocument) -> vault_requests.ArchiveLog:
         others = self._documents.all(VAULTS).values()
         older = [other for other in others if (other.added_s, other.id) < (vault.added_s, vault.id)]
         handover = handover_of(self._documents.catalog(), self.cluster_id)
-        return ArchiveLog(
+        return vault_requests.ArchiveLog(
             vault=vault.ref,
             cluster_id=self.cluster_id,
             log_dir=Path(self._state.folder),
@@ -349,17 +332,18 @@ class Archiver:
     def _has_peers(self) -> bool:
         return self.peer_log is not None and not self.peer_log.is_standalone
 
-    def _log_end(self, fetched: FetchedEntries | None = None) -> LogEnd:
+    def _log_end(self, fetched: vault_requests.FetchedEntries | None = None) -> vault_requests.LogEnd:
         first, last = self._state.first_index, self._state.archivable_index
         known = Known(first, last, self._state.terms(first, last))  # all terms: a vault may have lost entries
-        return LogEnd(known, self._documents.now_ms() if self._state.is_idle else None, self._has_peers, fetched)
+        idle_ms = self._documents.now_ms() if self._state.is_idle else None
+        return vault_requests.LogEnd(known, idle_ms, self._has_peers, fetched)
 
     async def _fetch(self, status: ArchiveStatus, first: int, last: int) -> None:
         if self.peer_log is None or status.is_fetching:
             return
         status.is_fetching = True
         try:
-            fetched = FetchedEntries(first, await self.peer_log.fetch(first, last))
+            fetched = vault_requests.FetchedEntries(first, await self.peer_log.fetch(first, last))
         finally:
             status.is_fetching = False
         if self.statuses.get(status.document.id) is status:
@@ -405,9 +389,9 @@ class Archiver:
             log.error("archiving to vault %s stopped: %s", status.name, reason)
         status.state, status.error = REFUSED, reason
 
-    def _on_event(self, status: ArchiveStatus, event: ArchiveEvent) -> None:
+    def _on_event(self, status: ArchiveStatus, event: vault_requests.ArchiveEvent) -> None:
         match event:
-            case ArchiveReady(index, label, warning, lacks_predecessor):
+            case vault_requests.ArchiveReady(index, label, warning, lacks_predecessor):
                 status.label = label
                 if status.document.expected is not UNSET:
                     effects = partial(
@@ -418,41 +402,41 @@ class Archiver:
                 if warning != status.warning:
                     status.warning = warning
                     log.warning("vault %s: %s", status.name, warning or "its permissions are now restricted")
-            case LocationFound(url):
+            case vault_requests.LocationFound(url):
                 self._update(status, lambda vault: replace(vault, url=url))
-            case DeletionsChecked():
+            case vault_requests.DeletionsChecked():
                 status.deletions = event
-            case SegmentArchived(index, size):
+            case vault_requests.SegmentArchived(index, size):
                 status.bytes += size
                 self._supervisors[status.document.id].mark_healthy()
                 self._on_progress(status, index)
-            case ArchiveError(message):
+            case vault_requests.ArchiveError(message):
                 if status.state != UNAVAILABLE:
                     log.warning("vault %s: %s", status.name, message)
                     self._note_position(status)
                 status.state, status.error = UNAVAILABLE, message
-            case MaintenanceFailed(message):
+            case vault_requests.MaintenanceFailed(message):
                 log.warning("vault %s: its maintenance failed: %s", status.name, message)
-            case LeaseDenied() if self._state.may_be_deposed and status.state != REFUSED:
+            case vault_requests.LeaseDenied() if self._state.may_be_deposed and status.state != REFUSED:
                 # The other writer is probably this member's successor, as after a pause. If not, the worker repeats it.
                 status.state, status.is_leased_elsewhere, status.lease_token = STARTING, True, ""
-            case LeaseDenied(message, is_seen):
+            case vault_requests.LeaseDenied(message, is_seen):
                 if is_seen and status.state != REFUSED:
                     log.error("cannot archive to vault %s: %s", status.name, message)
                 status.state, status.error = REFUSED if is_seen else STARTING, message
                 status.is_leased_elsewhere, status.lease_token = True, ""
-            case LeaseRenewed(key, token):
+            case vault_requests.LeaseRenewed(key, token):
                 status.lease_token = token
                 self._on_token(key, token)
-            case ClaimChanged(newest) if self.on_claim is not None:
+            case vault_requests.ClaimChanged(newest) if self.on_claim is not None:
                 self.on_claim(status.document.id, newest)
-            case LateSegmentDeleted(first, last):
+            case vault_requests.LateSegmentDeleted(first, last):
                 message = "vault %s: deleted entries %d to %d, which a server wrote after losing its lease"
                 log.warning(message, status.name, first, last)
-            case EntriesNeeded(first, last):
+            case vault_requests.EntriesNeeded(first, last):
                 fetch = ensureDeferred(self._fetch(status, first, last))
                 fetch.addErrback(lambda failure: log.error("%s", failure.getTraceback()))
-            case EntriesMissed(first, last):
+            case vault_requests.EntriesMissed(first, last):
                 self._on_missed(status, first, last)
 
     def _on_progress(self, status: ArchiveStatus, index: int) -> None:

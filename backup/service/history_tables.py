@@ -24,27 +24,15 @@ from typing import Any, Final
 from msgspec import UNSET, Struct
 from twisted.internet.defer import ensureDeferred
 
+from rewinddb.backup.recovery.queries import write_search
 from rewinddb.backup.recovery.queries.activity import MAX_STEPS, FindActivity
 from rewinddb.backup.recovery.queries.diff import DiffPage
 from rewinddb.backup.recovery.queries.past_access import PastAccessDenied, Viewer
 from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
-from rewinddb.backup.recovery.queries.write_search import (
-    ChangeRow,
-    FindWrites,
-    WritesFilter,
-    WritesReport,
-    describe_name,
-)
+from rewinddb.backup.service import table_successors
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.reversals import undrop_command
-from rewinddb.backup.service.table_successors import (
-    readable_periods,
-    readable_uuids,
-    successors,
-    uuids_named,
-    viewer_of,
-)
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -119,15 +107,15 @@ def history_tables(reader: HistoryReader, tasks: VaultTaskRunner, news: Callable
         since, until = (end if at is None else "" for end, at in zip(ends, _times(ends, reader.now_ms()), strict=True))
         writes_filter = dataclasses.replace(
             writes_filter,
-            readable=None if env.permissions is None else readable_uuids(catalog, env.user),
-            readable_since={} if env.permissions is None else readable_periods(catalog, env.user),
-            table_uuids=frozenset(uuids_named(catalog, writes_filter.tables)),
+            readable=None if env.permissions is None else table_successors.readable_uuids(catalog, env.user),
+            readable_since={} if env.permissions is None else table_successors.readable_periods(catalog, env.user),
+            table_uuids=frozenset(table_successors.uuids_named(catalog, writes_filter.tables)),
         )
         lists_kept = writes_filter.only_drops and env.permissions is None  # as `undrop --list` does for `admin`
         kept = frozenset(catalog.name_of(one.table) for one in catalog.kept.values() if lists_kept)
-        request = FindWrites(filter=writes_filter, since=since, until=until, kept=kept)
+        request = write_search.FindWrites(filter=writes_filter, since=since, until=until, kept=kept)
         work = reader.run(request, since or format_time(writes_filter.from_ms), user=env.user, on_progress=on_progress)
-        report: WritesReport = env.fibers.wait(work)
+        report: write_search.WritesReport = env.fibers.wait(work)
         rows = [replace(row, changes=list(map(_with_restore_command, row.changes))) for row in report.writes]
         unknown = _unknown_names(catalog, writes_filter, report)
         return replace(
@@ -156,18 +144,18 @@ def _revision(catalog: Catalog, news_ms: int) -> str:
     return f"{news_ms} {catalog.next_id} {len(catalog.tables)} {newest}"
 
 
-def _is_restricted(catalog: Catalog, writes_filter: WritesFilter) -> bool:
+def _is_restricted(catalog: Catalog, writes_filter: write_search.WritesFilter) -> bool:
     """Whether the user may not see the writes to some selected table. It reveals nothing about those writes."""
     if writes_filter.readable is None:
         return False
     return not writes_filter.readable.issuperset(
-        writes_filter.table_uuids if writes_filter.tables else successors(catalog)
+        writes_filter.table_uuids if writes_filter.tables else table_successors.successors(catalog)
     )
 
 
 def _viewer(env: Env) -> Viewer | None:
     """The present grants decide, even in a query that reads a view or the past."""
-    return None if env.permissions is None else viewer_of(env.world.data.catalog, env.user)
+    return None if env.permissions is None else table_successors.viewer_of(env.world.data.catalog, env.user)
 
 
 def with_progress(compute: Callable[[Env, Any, OnProgress], object]) -> Callable[[Env, Any], object]:
@@ -279,7 +267,7 @@ def parse_activity_key(key: Any, now_ms: int) -> FindActivity:
     return FindActivity(from_ms=low, to_ms=high, step_ms=step_s * 1000, whole_days=whole_days)
 
 
-def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
+def parse_writes_key(key: Any, now_ms: int) -> write_search.WritesFilter:
     ends = list(map(time_to_text, key[:2])) if isinstance(key, list) else []
     if not isinstance(key, list) or not 2 <= len(key) <= 3 or not all(isinstance(end, str) for end in ends):
         raise ReqlOpFailedError(WRITES_USAGE)
@@ -293,7 +281,7 @@ def parse_writes_key(key: Any, now_ms: int) -> WritesFilter:
         raise ReqlOpFailedError("The range of `writes` must be two recovery targets, the earlier one first.")
     fields = RowParser("writes", options)
     selection = fields.selection("tables", "key", "where", "user", "address", "tags")
-    found = WritesFilter(
+    found = write_search.WritesFilter(
         from_ms,
         to_ms,
         tables=selection.names or (),
@@ -323,10 +311,12 @@ def _times(targets: list[str], now_ms: int) -> list[int | None]:
     return [now_ms if target.newest else target.time_ms for target in parsed]
 
 
-def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: WritesReport) -> list[str]:
+def _unknown_names(
+    catalog: Catalog, writes_filter: write_search.WritesFilter, report: write_search.WritesReport
+) -> list[str]:
     """The requested names that are neither in the log that was read nor in use. Only `admin` learns about users."""
     present = {
-        describe_name(name)
+        write_search.describe_name(name)
         for name in writes_filter.tables
         if name.database in catalog.databases and name.table in (None, *catalog.databases[name.database].tables)
     }
@@ -341,7 +331,7 @@ def _unknown_names(catalog: Catalog, writes_filter: WritesFilter, report: Writes
     return unknown
 
 
-def _with_restore_command(change: ChangeRow) -> ChangeRow:
+def _with_restore_command(change: write_search.ChangeRow) -> write_search.ChangeRow:
     """Adds to a drop the command that reverses it, or for an index the query."""
     index, change = change.definition, replace(change, definition=UNSET)
     if change.change == DROPPED and change.what in (TABLE, DATABASE):

@@ -15,16 +15,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.service.archiver import (
-    AWAITING_BACKUP,
-    OK,
-    REFUSED,
-    STARTING,
-    UNAVAILABLE,
-    Archiver,
-    ArchiveStatus,
-    LogState,
-)
+from rewinddb.backup.service import archiver
 from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, LogExtent
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
@@ -104,10 +95,10 @@ class BackupService:
             max_incrementals=settings.max_incremental_backups,
         )
         shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
-        self.state = LogState(server.node, server.log_store)
+        self.state = archiver.LogState(server.node, server.log_store)
         self.write_news = server.replica.destructive.news
         self.peers = BackupPeers(context.data_dir)
-        self.archiver = Archiver(
+        self.archiver = archiver.Archiver(
             context,
             self.state,
             log_limit=lambda: min(settings.max_log_bytes, log_limit()),
@@ -293,21 +284,21 @@ class BackupService:
             last_drill=drill,
             last_verification=verification,
             restore_problem=restore_problem(listing, drill, verification),
-            state=STARTING if status is None else self._shown_state(status),
+            state=archiver.STARTING if status is None else self._shown_state(status),
             error=None if status is None else status.error or None,
             gap=None if status is None else round(self.archiver.gap_s(status), 3),
             shipped_index=None if status is None else status.shipped_index,
             inventory=self.inventory.of(vault_id),
             storage=protection.storage,
             storage_warning=protection.warning,
-            servers={server: CHECKING if error is None else error or OK for server, error in errors.items()},
+            servers={server: CHECKING if error is None else error or archiver.OK for server, error in errors.items()},
         )
 
-    def _shown_state(self, status: ArchiveStatus) -> str:
+    def _shown_state(self, status: archiver.ArchiveStatus) -> str:
         """A vault is `ok` only once it can restore."""
-        if status.display_state != OK or not self.inventory.lacks_base(status.document):
+        if status.display_state != archiver.OK or not self.inventory.lacks_base(status.document):
             return status.display_state
-        return STARTING if self.inventory.listing(status.document) is None else AWAITING_BACKUP
+        return archiver.STARTING if self.inventory.listing(status.document) is None else archiver.AWAITING_BACKUP
 
     def _local_recovery_window(self) -> RecoveryWindow:
         catalog = self.documents.catalog()
@@ -316,14 +307,14 @@ class BackupService:
         tables = ((catalog.database_name(table), table.name) for table in catalog.tables.values())
         return compute_recovery_window(self._checkpoints.since_ms, listings, tables)
 
-    def _vault_summary(self, status: ArchiveStatus) -> VaultSummary:
+    def _vault_summary(self, status: archiver.ArchiveStatus) -> VaultSummary:
         vault, listing = status.document, self.inventory.listing(status.document)
         return VaultSummary(
             vault_id=vault.id,
             name=vault.name,
             url=vault.url,
             state=self._shown_state(status),
-            is_up=status.state not in (UNAVAILABLE, REFUSED),
+            is_up=status.state not in (archiver.UNAVAILABLE, archiver.REFUSED),
             gap_s=self.archiver.gap_s(status),
             shipped_index=status.shipped_index or 0,
             shipped_bytes=status.bytes,
@@ -368,7 +359,7 @@ class BackupService:
         now_s = self.launcher.seconds()
         for status in self.archiver.statuses.values():
             vault = status.document
-            if not vault.claimed or status.display_state == STARTING:
+            if not vault.claimed or status.display_state == archiver.STARTING:
                 continue
             listed_s, state = self._listed.get(vault.id, (0.0, ""))
             current = (status.state, bool(vault.retention), vault.url, vault.added_s)
@@ -376,15 +367,15 @@ class BackupService:
                 self._listed[vault.id] = (now_s, current)
                 self.tasks.list_in_background(vault)
 
-    def _listing_interval_s(self, status: ArchiveStatus) -> float:
-        if self.inventory.is_missing(status.document) and status.state != UNAVAILABLE:
+    def _listing_interval_s(self, status: archiver.ArchiveStatus) -> float:
+        if self.inventory.is_missing(status.document) and status.state != archiver.UNAVAILABLE:
             return MISSING_RETRY_S  # no archiver will report its return
-        is_unlisted = status.state == OK and self.inventory.listing(status.document) is None
+        is_unlisted = status.state == archiver.OK and self.inventory.listing(status.document) is None
         if is_unlisted or self._is_listing_behind(status):
             return LIST_RETRY_S
         return listing_interval_s(self.inventory.listing(status.document))
 
-    def _is_listing_behind(self, status: ArchiveStatus) -> bool:
+    def _is_listing_behind(self, status: archiver.ArchiveStatus) -> bool:
         """Whether the last listing lacks the log up to the newest base backup, which has since been archived."""
         listing = self.inventory.listing(status.document)
         if listing is None or not listing.images:

@@ -13,12 +13,7 @@ from msgspec import UNSET
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.images.integrity import recording_damage
-from rewinddb.backup.recovery.checks.verify import (
-    VerifyReport,
-    check_free_space,
-    compare_with_manifest,
-    rebuild_and_compare,
-)
+from rewinddb.backup.recovery.checks import verify
 from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
 from rewinddb.backup.recovery.restore.rebuild import scratch_directory
@@ -58,8 +53,8 @@ def drill(
     began_s = time.monotonic()
     planned = plan_latest(_find_location(source or vault, url))
     plan, holder = planned.plan, planned.known.vaults[planned.plan.image.cluster_id]
-    check_free_space(scratch, plan.image.row_bytes)
-    report = VerifyReport("rows")
+    verify.check_free_space(scratch, plan.image.row_bytes)
+    report = verify.VerifyReport("rows")
     for name, reason in skipped_images(planned.contents, plan).items():
         report.add(f"the base backup {name} was skipped as damaged: {reason}")
     is_unchanged = planned.known.erased.last_index <= plan.image.log_index  # a manifest covers erased rows too
@@ -76,10 +71,10 @@ def drill(
                 if counted[table_id] != count:
                     report.add(f"table number {table_id} has {counted[table_id]} rows, but counts {count}")
             if found.applied_index == plan.image.log_index and is_unchanged:
-                report.problems += compare_with_manifest(found, plan.image, holder)
+                report.problems += verify.compare_with_manifest(found, plan.image, holder)
     steps = _plan_from_previous_image(select_history(list_contents(vault)), plan.image)
     if steps is not None:
-        rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
+        verify.rebuild_and_compare(vault, steps, plan.image, scratch, progress, report)
     return DrillReport(
         image=plan.image.image,
         log_index=rebuilt.log_index,

@@ -20,17 +20,12 @@ from rewinddb.backup.recovery.reading.local_log import CheckpointState, LocalLog
 from rewinddb.backup.recovery.reading.log_entries import ForkedLog, VaultLog
 from rewinddb.backup.recovery.reading.query_scan import PROGRESS_EVERY
 from rewinddb.backup.recovery.reading.sources import HistorySpan, RestoreSource
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
 from rewinddb.backup.vaults.format.log import Entries, Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest
 from rewinddb.backup.vaults.format.plan import IdleMark, ReplayPlan, StopPoint
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import (
-    HistoryListing,
-    VaultContents,
-    list_contents,
-    without_wrong_rows,
-)
 from rewinddb.backup.vaults.planning.forks import with_predecessors
 from rewinddb.backup.vaults.planning.history_choice import common_prefix
 from rewinddb.backup.vaults.planning.proved_states import FollowLog
@@ -56,7 +51,7 @@ class History:
         progress: receives the position of each reader in the log.
     """
 
-    contents: HistoryListing
+    contents: vault_contents.HistoryListing
     _log: Log
     _erasures: tuple[Erasure, ...]
     cluster_ids: Sequence[str] = ()
@@ -196,7 +191,7 @@ def vault_history(
     vault: Vault,
     *,
     back_to: RecoveryTarget | None = None,
-    if_diverged: Callable[[VaultContents], VaultContents] = common_prefix,
+    if_diverged: Callable[[vault_contents.VaultContents], vault_contents.VaultContents] = common_prefix,
     base: str | None = None,
     without: Collection[str] = (),
     with_wrong_rows: bool = False,
@@ -213,20 +208,20 @@ def vault_history(
         with_later_erasures: apply the erasures of successors. A cluster's own rebuilt state must not lose those rows.
     """
     needed = None if without else back_to if base is None else RecoveryTarget(base, image=base)
-    listed = list_contents(vault)
+    listed = vault_contents.list_contents(vault)
     contents = with_predecessors(vault, if_diverged(listed), needed)
     if base is not None:
         chosen = find_image(contents, base)
         contents = replace(contents, images=tuple(one for one in contents.images if one is chosen))
     else:
-        contents = (contents if with_wrong_rows else without_wrong_rows(contents)).without(without)
+        contents = (contents if with_wrong_rows else vault_contents.without_wrong_rows(contents)).without(without)
     history = _listed_history(vault, contents if with_later_erasures else replace(contents, erasing={}))
     if listed.histories or not history.cluster_ids:
         return history
     return replace(history, follow=partial(follow_log, vault, history.cluster_ids[-1], listed))
 
 
-def _listed_history(vault: Vault, contents: VaultContents) -> History:
+def _listed_history(vault: Vault, contents: vault_contents.VaultContents) -> History:
     vaults = {image.cluster_id: contents.holder(image, vault) for image in reversed(contents.images)}
     log: Log
     if contents.inherited:
@@ -244,7 +239,7 @@ def _listed_history(vault: Vault, contents: VaultContents) -> History:
 def local_history(info: LocalLogInfo, without: Collection[str] = ()) -> History:
     """Returns a server's local history, except the damaged checkpoints in `without`."""
     log, marks = LocalLog(info), (IdleMark(info.last_index, info.now_ms),)
-    contents = HistoryListing(
+    contents = vault_contents.HistoryListing(
         log.base_states(without), tuple(log.segments), marks, clock_steps=info.clock_steps, has_all_clock_steps=True
     )
     return History(contents, log, info.erasures)

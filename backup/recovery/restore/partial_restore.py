@@ -11,13 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from rewinddb.backup.images.image_loading import Progress
-from rewinddb.backup.recovery.reading.restore_plan import (
-    RestorePlan,
-    history_for,
-    plan_from_history,
-    plan_from_vault,
-    suggesting_workarounds,
-)
+from rewinddb.backup.recovery.reading import restore_plan
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, scan_to_target, select_tables
 from rewinddb.backup.recovery.restore.rebuild import RebuildResult, TableSubset, rebuild, scratch_directory
 from rewinddb.backup.vaults.format.manifest import ImageManifest
@@ -37,10 +31,10 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 class PartialRestorePlan:
     """The plans for one recovery target, one per backup, newest first."""
 
-    planned: tuple[RestorePlan, ...]
+    planned: tuple[restore_plan.RestorePlan, ...]
 
     @property
-    def base(self) -> RestorePlan:
+    def base(self) -> restore_plan.RestorePlan:
         """The plan that reads the most log."""
         return self.planned[-1]
 
@@ -83,10 +77,10 @@ class MissingData:
 
 def plan_full_restore(
     vault: Vault, target: RecoveryTarget, image: str | None, history: str | None, without: Collection[str]
-) -> RestorePlan | PartialRestorePlan:
+) -> restore_plan.RestorePlan | PartialRestorePlan:
     """Plans a restore of everything that a vault has of a target. Raises the errors of `plan_restore`."""
     try:
-        return plan_from_vault(vault, target, image, history=history, without=without)
+        return restore_plan.plan_from_vault(vault, target, image, history=history, without=without)
     except NoBaseImage:
         parts = None if image else plan_partial_restore(vault, target, history, without)
         if parts is None:
@@ -98,11 +92,11 @@ def plan_partial_restore(
     vault: Vault, target: RecoveryTarget, history: str | None = None, without: Collection[str] = ()
 ) -> PartialRestorePlan | None:
     """Plans one restore per selection. Returns None if no backup precedes the target. Raises as `plan_restore`."""
-    known = history_for(vault, target, None, history, without)
-    found: dict[str, RestorePlan] = {}
+    known = restore_plan.history_for(vault, target, None, history, without)
+    found: dict[str, restore_plan.RestorePlan] = {}
     for selection in dict.fromkeys(image.selection for image in known.contents.images):
         with suppress(NoBaseImage):  # taken after the target
-            planned = plan_from_history(known, target, selection)
+            planned = restore_plan.plan_from_history(known, target, selection)
             found.setdefault(planned.plan.image.image, planned)
     newest_first = sorted(found.values(), key=lambda planned: -planned.plan.image.log_index)
     return PartialRestorePlan(tuple(newest_first)) if newest_first else None
@@ -119,7 +113,7 @@ def rebuild_from_partial_backups(
     try:
         with ExitStack() as images:
             for number, planned in enumerate(parts.planned):
-                with suggesting_workarounds(planned):
+                with restore_plan.suggesting_workarounds(planned):
                     source = _with_other_databases(planned).source
                     surveys.append(found := scan_to_target(source))
                     chosen = [table for table in select_tables(found, ()) if table.table_id not in tables]
@@ -144,7 +138,7 @@ def rebuild_from_partial_backups(
     return rebuilt, _missing_data(parts, surveys, catalog)
 
 
-def _with_other_databases(planned: RestorePlan) -> RestorePlan:
+def _with_other_databases(planned: restore_plan.RestorePlan) -> restore_plan.RestorePlan:
     """A replay ignores the creation of a table in a database that it does not know, and a move into one."""
     if not isinstance(image := planned.plan.image, ImageManifest):
         return planned

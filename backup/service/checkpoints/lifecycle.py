@@ -16,18 +16,8 @@ from twisted.internet.defer import Deferred, ensureDeferred
 from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.reading.checkpoints import EMPTY_STATE, Checkpoint
+from rewinddb.backup.service.checkpoints import policy
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
-from rewinddb.backup.service.checkpoints.policy import (
-    MAX_INTERVAL_S,
-    MIN_INTERVAL_S,
-    CheckpointUsage,
-    LogPositions,
-    PositionedCheckpoint,
-    Retention,
-    RetentionLimits,
-    is_due,
-    plan_retention,
-)
 from rewinddb.backup.service.checkpoints.window_start import Reason, WindowStart
 from rewinddb.conf.settings import Checkpoints as CheckpointSettings
 from rewinddb.consensus.logstore import LogStore
@@ -145,7 +135,7 @@ class CheckpointManager:
         self.available: tuple[Checkpoint, ...] = ()  # oldest first; starts with EMPTY_STATE if the log is complete
         self._refresh()
         self._measured_s: float = self.clocks.seconds()
-        self._taken_s = self._measured_s if self.available else self._measured_s - MAX_INTERVAL_S
+        self._taken_s = self._measured_s if self.available else self._measured_s - policy.MAX_INTERVAL_S
 
     # -- public interface
 
@@ -259,7 +249,7 @@ class CheckpointManager:
         self._restart_log_at(self.rows.applied_index + 1)
         self._refresh(Reason.SNAPSHOT)
         self._measured_s -= MEASURE_INTERVAL_S
-        self._taken_s -= MAX_INTERVAL_S
+        self._taken_s -= policy.MAX_INTERVAL_S
 
     def reclaim(self, missing_bytes: int | None) -> bool:
         """Deletes this much history, or all, because writes would be refused. Returns whether space is being freed."""
@@ -352,7 +342,7 @@ class CheckpointManager:
             with self._deleting.running_here():
                 await self.in_thread(move)
         finally:
-            self._taken_s -= MAX_INTERVAL_S
+            self._taken_s -= policy.MAX_INTERVAL_S
             self._refresh(Reason.DAMAGE)
 
     # -- periodic work
@@ -421,11 +411,11 @@ class CheckpointManager:
         applied = self.rows.applied_index
         if applied > self.store.last_index():
             return False  # a snapshot is installed, but the log has not been reset yet
-        if now_s - self._taken_s < MIN_INTERVAL_S:
+        if now_s - self._taken_s < policy.MIN_INTERVAL_S:
             return False
         positions = self._positions(self.available[-1].log_index if self.available else applied)
         newest = positions.place(self.available[-1]) if self.available else None
-        return is_due(newest, positions.of(applied), now_s - self._taken_s) and not self._lacks_room()
+        return policy.is_due(newest, positions.of(applied), now_s - self._taken_s) and not self._lacks_room()
 
     async def _take(self) -> None:
         """Takes a checkpoint, unless the storage engine is behind."""
@@ -452,15 +442,15 @@ class CheckpointManager:
         share_bytes, accidents = self.share_bytes, self._accidents()
         self._protected_entries = accidents
 
-        def measure(some: Sequence[PositionedCheckpoint]) -> CheckpointUsage:
+        def measure(some: Sequence[policy.PositionedCheckpoint]) -> policy.CheckpointUsage:
             return self.directory.measure([one.checkpoint for one in some])
 
-        def prune() -> tuple[Retention, bool]:
+        def prune() -> tuple[policy.Retention, bool]:
             """Also returns whether anything was deleted."""
             size = measure(positioned).size
             room_bytes = size - forced.size if forced and forced.size else space.history_bytes(size)
-            limits = RetentionLimits(now_ms, keep_ms, share_bytes, room_bytes)
-            plan = plan_retention(positioned, accidents, limits, measure)
+            limits = policy.RetentionLimits(now_ms, keep_ms, share_bytes, room_bytes)
+            plan = policy.plan_retention(positioned, accidents, limits, measure)
             self._deletion_reason = forced.reason if forced else plan.reason
             retained = {one.checkpoint for one in plan.retained}
             for checkpoint in existing:
@@ -533,11 +523,11 @@ class CheckpointManager:
         time_ms = self.clocks.written_ms(log_index) or self.clocks.retention_ms()
         return Checkpoint(log_index, self.store.term(log_index), time_ms)
 
-    def _positions(self, log_index: int) -> LogPositions:
+    def _positions(self, log_index: int) -> policy.LogPositions:
         """Returns the positions of the entries from `log_index` on."""
         files = [(file.first_index, file.size) for file in self.directory.segments_after(log_index)]
         files += [(segment.first_index, segment.end) for segment in self.store.segments]
-        return LogPositions(files, self.store.last_index())
+        return policy.LogPositions(files, self.store.last_index())
 
 
 def create_checkpoint_manager(

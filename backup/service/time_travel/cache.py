@@ -24,14 +24,8 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
+from rewinddb.backup.service.time_travel import rebuild_jobs
 from rewinddb.backup.service.time_travel.lookups import RowLookups
-from rewinddb.backup.service.time_travel.rebuild_jobs import (
-    FindRows,
-    PastCatalog,
-    PastStorage,
-    ReadCatalog,
-    RebuildTable,
-)
 from rewinddb.backup.service.time_travel.rows import PointInTimeRows, SharedResult, open_storage
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.model.catalog import Catalog
@@ -82,7 +76,7 @@ class _PointInTime:
         self.versions: dict[int, _TableVersion] = {}  # by table ID
         self.numbers = itertools.count(1)  # of the directories in `folder`
         self.jobs_by_table: dict[int, SharedResult] = {}  # the last one that added each table
-        self.storage: PastStorage | None = None  # what `rows` reads
+        self.storage: rebuild_jobs.PastStorage | None = None  # what `rows` reads
 
     def shares_table(self, other: _PointInTime, table_id: int) -> bool:
         """Whether a table is known to have the same rows and indexes at both points."""
@@ -262,7 +256,7 @@ class TimeTravelCache:
     def _open_point(self, use: _Use) -> None:
         self._slots.acquire(use.user)
         point = self._open[use.key] = _PointInTime(self.folder / f"past-{next(self._numbers)}", use.user)
-        job = self.history.run(ReadCatalog(to=use.target), use.target, user=use.user)
+        job = self.history.run(rebuild_jobs.ReadCatalog(to=use.target), use.target, user=use.user)
         point.catalog = SharedResult(self._track(point, job))
 
     def _track(self, point: _PointInTime, job: Deferred[Any], *, is_lookup: bool = False) -> Deferred[Any]:
@@ -279,7 +273,7 @@ class TimeTravelCache:
         count(1)
         return job.addBoth(partial(count, -1))
 
-    def _rows(self, point: _PointInTime, result: PastCatalog) -> PointInTimeRows:
+    def _rows(self, point: _PointInTime, result: rebuild_jobs.PastCatalog) -> PointInTimeRows:
         catalog = Catalog()
         for effect in result.effects:
             catalog.apply(effect)
@@ -299,7 +293,7 @@ class TimeTravelCache:
             return shared.result()
 
         def find(table_id: int, keys: list[bytes]) -> Deferred[list[bytes | None]]:
-            request = FindRows(to=f"index:{log_index}", table_id=table_id, keys=keys)
+            request = rebuild_jobs.FindRows(to=f"index:{log_index}", table_id=table_id, keys=keys)
             return self._track(point, self.history.run(request, request.to, user=point.reader), is_lookup=True)
 
         lookups = RowLookups(find, result.rebuild_costs)
@@ -312,7 +306,7 @@ class TimeTravelCache:
         try:
             storage = None if previous else await self._link_other_point(point, table_id, folder, needs_indexes)
             if storage is None:
-                request = RebuildTable(
+                request = rebuild_jobs.RebuildTable(
                     to=to, table_id=table_id, folder=folder, previous=previous, needs_indexes=needs_indexes
                 )
                 storage = await self.history.run(request, to, user=point.reader)
@@ -329,7 +323,7 @@ class TimeTravelCache:
 
     async def _link_other_point(
         self, point: _PointInTime, table_id: int, folder: Path, needs_indexes: bool
-    ) -> PastStorage | None:
+    ) -> rebuild_jobs.PastStorage | None:
         """Fills `folder` with hard links to the files of another point at which the table is the same, if any."""
         others = [other for other in self._open.values() if other is not point and point.shares_table(other, table_id)]
         for other, job in [(other, other.jobs_by_table.get(table_id)) for other in others]:  # no later job: it may wait
@@ -343,7 +337,7 @@ class TimeTravelCache:
                 await self.in_thread(partial(shutil.copytree, copy_function=os.link), storage.folder, folder)
                 if other.storage is storage:  # or else its files were being deleted
                     shared = frozenset(filter(partial(point.shares_table, other), storage.table_ids))
-                    return PastStorage(folder, shared, is_layered=storage.is_layered)
+                    return rebuild_jobs.PastStorage(folder, shared, is_layered=storage.is_layered)
             await self.in_thread(remove_tree, folder)
         return None
 

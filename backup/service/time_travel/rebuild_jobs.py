@@ -13,20 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.reading import target_scan
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.image_rows import link_storage
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, suggesting_workarounds
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
-from rewinddb.backup.recovery.reading.target_scan import (
-    NotFoundAtTarget,
-    TargetScan,
-    documents_at,
-    scan_to_target,
-    select_tables,
-    touching,
-)
 from rewinddb.backup.recovery.restore.gap_report import format_gap, resolve_target_time
 from rewinddb.backup.recovery.restore.rebuild import (
     TableSubset,
@@ -134,7 +127,7 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
     planned = request.source.plan(request.to)
     source = planned.source
     with suggesting_workarounds(planned):
-        scan = scan_to_target(source)
+        scan = target_scan.scan_to_target(source)
         time_ms = resolve_target_time(source, scan.state)
     effects, gaps = _visible_effects(scan), scan.state.replication_gaps
     tables = [made.table_id for made in CreateTable.among(effects)]
@@ -149,7 +142,7 @@ def read_catalog(request: ReadCatalog, pipe: SimplePipe) -> PastCatalog:
     )
 
 
-def _rebuild_costs(planned: RestorePlan, scan: TargetScan) -> dict[int, int]:
+def _rebuild_costs(planned: RestorePlan, scan: target_scan.TargetScan) -> dict[int, int]:
     """A checkpoint's rows are only linked, unless they have to be searched for erased ones, or for a new index."""
     base, costs = planned.plan.image, Counter(scan.logged_rows)
     is_linked = not planned.known.vaults and planned.known.erased.last_index <= base.log_index
@@ -164,9 +157,9 @@ def find_rows(request: FindRows, pipe: SimplePipe) -> list[bytes | None]:
     planned, scratch = request.source.plan(request.to), request.source.make_scratch()
     source, spilled = planned.source, SpilledBytes(scratch)
     with suggesting_workarounds(planned):
-        scan = scan_to_target(source)
+        scan = target_scan.scan_to_target(source)
         table = _table_at_target(scan, request.table_id)
-        found = documents_at(source, scan, table, request.keys, scratch)
+        found = target_scan.documents_at(source, scan, table, request.keys, scratch)
         handles = {key: row and spilled.put(row) for key, row in found}
     rows: list[bytes | None] = []
     size = 0
@@ -180,10 +173,10 @@ def find_rows(request: FindRows, pipe: SimplePipe) -> list[bytes | None]:
     return rows
 
 
-def _table_at_target(scan: TargetScan, table_id: int) -> Table:
+def _table_at_target(scan: target_scan.TargetScan, table_id: int) -> Table:
     table = scan.state.catalog.tables.get(table_id)
     if table is None:
-        raise NotFoundAtTarget("The table did not exist at the recovery target.")
+        raise target_scan.NotFoundAtTarget("The table did not exist at the recovery target.")
     return table
 
 
@@ -191,10 +184,10 @@ def _gap_effect(table_id: int, gap: ReplicationGap) -> Effect:
     return AlterTable(table_id, {"not_in_step": format_gap(gap)})
 
 
-def _visible_effects(scan: TargetScan) -> list[Effect]:
+def _visible_effects(scan: target_scan.TargetScan) -> list[Effect]:
     """Returns the catalog's effects without system documents and unfinished restores."""
     catalog = scan.state.catalog
-    tables = {table.table_id for table in select_tables(scan, ())}
+    tables = {table.table_id for table in target_scan.select_tables(scan, ())}
     hidden = {database.uuid for database in catalog.databases.values() if is_scratch(database)}
     return [
         effect
@@ -212,7 +205,7 @@ def rebuild_table(request: RebuildTable, pipe: SimplePipe) -> PastStorage:
         suggesting_cheaper_way(CHEAPER_READS),
         scratch_directory(folder.with_name(f"{folder.name}.building")) as building,
     ):
-        scan = scan_to_target(source)
+        scan = target_scan.scan_to_target(source)
         table = _table_at_target(scan, request.table_id)
         require_room(
             folder.parent, f"A past copy of {scan.table_name(table)}", estimate_table_bytes(source, scan, table)
@@ -311,9 +304,9 @@ def rebuild_all(request: RebuildAll, pipe: SimplePipe) -> Checkpoint:
     return Checkpoint(rebuilt.log_index, rebuilt.raft_term, rebuilt.time_ms)
 
 
-def estimate_table_bytes(source: RestoreSource, scan: TargetScan, table: Table) -> int:
+def estimate_table_bytes(source: RestoreSource, scan: target_scan.TargetScan, table: Table) -> int:
     """Estimates a table's size from its rows in the base backup and the log segments that change it."""
     in_image = sum(image.row_bytes for image in source.plan.image.tables if image.uuid == table.uuid)
-    needed = touching(source, scan, [table.table_id])
+    needed = target_scan.touching(source, scan, [table.table_id])
     in_log = sum(step.segment.stored_bytes for step in source.plan.replays if step.first_index in needed)
     return in_image + COMPRESSION_RATIO * in_log

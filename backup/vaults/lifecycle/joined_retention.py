@@ -14,13 +14,7 @@ from typing import Final, NamedTuple
 
 from rewinddb.backup.vaults.format.manifest import ImageManifest
 from rewinddb.backup.vaults.format.vault_contents import VaultContents
-from rewinddb.backup.vaults.lifecycle.retention import (
-    DAY_MS,
-    RetentionPolicy,
-    plan_expiry,
-    protected_images,
-    qualifying_images,
-)
+from rewinddb.backup.vaults.lifecycle import retention
 from rewinddb.backup.vaults.planning.lineage import ClusterArchive
 from rewinddb.model.succession import SETTLED_AFTER_S
 
@@ -52,7 +46,7 @@ class JoinedPlan(NamedTuple):
 
 
 def plan_joined_expiry(
-    generations: Sequence[Generation], policy: RetentionPolicy, now_ms: int, uptime_s: int | None
+    generations: Sequence[Generation], policy: retention.RetentionPolicy, now_ms: int, uptime_s: int | None
 ) -> JoinedPlan:
     """Applies a policy to the generations of a history, which are given oldest first.
 
@@ -70,16 +64,16 @@ def plan_joined_expiry(
             is_shared = last_index is None or image.log_index <= last_index
             (shared if is_shared else diverged).append(replace(image, log_index=log_index, time_ms=time_ms))
     held = {name for one in generations for name in one.contents.held}
-    plan = plan_expiry(shared, (), held, policy, now_ms)
-    kept, covered = dict(plan.kept), set(protected_images(shared, held, policy, now_ms))
+    plan = retention.plan_expiry(shared, (), held, policy, now_ms)
+    kept, covered = dict(plan.kept), set(retention.protected_images(shared, held, policy, now_ms))
     for image in diverged:
-        is_recent = policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * DAY_MS
+        is_recent = policy.keep_days is not None and image.time_ms >= now_ms - policy.keep_days * retention.DAY_MS
         if image.image in held or is_recent or image.log_index > plan.promised_index:
             kept[image.image] = "it is held" if image.image in held else "it has writes that the successor lacks"
             covered.add(image.image)
             for ancestor in image.ancestors:
                 kept.setdefault(ancestor.image, f"the base backup {image.image} depends on it")
-    justifying = qualifying_images([one for one in shared if one.image in kept], policy, now_ms)
+    justifying = retention.qualifying_images([one for one in shared if one.image in kept], policy, now_ms)
     names = frozenset(one.image for one in justifying)
     return JoinedPlan(*divmod(plan.promised_index, GENERATION_SPAN), kept, names, frozenset(covered))
 

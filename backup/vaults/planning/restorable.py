@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.erasure_list import ERASURES, read_erasures
 from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, SliceName
 from rewinddb.backup.vaults.format.plan import (
@@ -24,15 +25,6 @@ from rewinddb.backup.vaults.format.plan import (
 )
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import (
-    IS_ARCHIVED,
-    HistoryListing,
-    VaultContents,
-    list_chain,
-    list_contents,
-    manifest_name,
-    without_wrong_rows,
-)
 from rewinddb.model.errors import UnfitArchive
 
 
@@ -40,7 +32,9 @@ class NotRestorable(UnfitArchive):
     """A base backup that was just written lacks objects, or a backup that it depends on."""
 
 
-def plan_target(contents: HistoryListing, stop: StopPoint, requested: Collection[str] = ()) -> ReplayPlan:
+def plan_target(
+    contents: vault_contents.HistoryListing, stop: StopPoint, requested: Collection[str] = ()
+) -> ReplayPlan:
     """Plans a restore from an intact base backup if one reaches as far. Raises the errors of `plan_restore`.
 
     Otherwise the damaged one is tried. Its blocks are checked as they are read, and the restore may not need them all.
@@ -52,7 +46,7 @@ def plan_target(contents: HistoryListing, stop: StopPoint, requested: Collection
     return plan
 
 
-def older_base(contents: HistoryListing, plan: ReplayPlan, without: Collection[str]) -> BaseState | None:
+def older_base(contents: vault_contents.HistoryListing, plan: ReplayPlan, without: Collection[str]) -> BaseState | None:
     """Returns the newest base backup that has a plan's tables and reaches its end without the named backups."""
     segments = _intact_segments(contents, contents.segments)
     for image in reversed(contents.without(without).images):
@@ -62,7 +56,7 @@ def older_base(contents: HistoryListing, plan: ReplayPlan, without: Collection[s
     return None
 
 
-def skipped_images(contents: HistoryListing, plan: ReplayPlan) -> dict[str, str]:
+def skipped_images(contents: vault_contents.HistoryListing, plan: ReplayPlan) -> dict[str, str]:
     """Returns the damaged base backups from which a plan would otherwise have started, with reasons."""
     return {
         image.image: contents.damage[image.image]
@@ -73,7 +67,7 @@ def skipped_images(contents: HistoryListing, plan: ReplayPlan) -> dict[str, str]
     }
 
 
-def _intact_segments(contents: HistoryListing, segments: Iterable[SliceName]) -> list[SliceName]:
+def _intact_segments(contents: vault_contents.HistoryListing, segments: Iterable[SliceName]) -> list[SliceName]:
     unreadable = contents.damaged_segments | contents.archived
     return [segment for segment in segments if segment.name not in unreadable]
 
@@ -82,7 +76,7 @@ def _intact_segments(contents: HistoryListing, segments: Iterable[SliceName]) ->
 class Restorable:
     """What a listing promises. `refusal` is the error that stops every restore: the erasure list is unreadable."""
 
-    contents: VaultContents
+    contents: vault_contents.VaultContents
     refusal: UnfitArchive | None
 
     def ranges(self) -> list[RestorableRange]:
@@ -104,7 +98,7 @@ class Restorable:
         """Plans the restore of the latest state. Raises `refusal` or the errors of `plan_restore`."""
         if self.refusal is not None:
             raise self.refusal
-        return plan_target(without_wrong_rows(self.contents), StopPoint(newest=True))
+        return plan_target(vault_contents.without_wrong_rows(self.contents), StopPoint(newest=True))
 
     def obstacle(self, image: str) -> str:
         """Returns the reason why a base backup cannot be restored, or ""."""
@@ -113,7 +107,7 @@ class Restorable:
             return self.refusal.message
         if any(one.image == image for one in contents.images):
             return contents.damage.get(image, "")
-        return dict(contents.damaged).get(manifest_name(image), "it is not in the vault")
+        return dict(contents.damaged).get(vault_contents.manifest_name(image), "it is not in the vault")
 
     def unreadable_objects(self) -> Iterator[tuple[str, str]]:
         """Yields (name, reason) for the known damage, except in the blocks of base backups."""
@@ -125,7 +119,7 @@ class Restorable:
             if segment.name in contents.damaged_segments:
                 yield segment.name, "it failed a check; `rewinddb verify` reports the details"
         if archived := [one.name for one in contents.segments if one.name in contents.archived]:
-            yield archived[-1], f"{archived[-1]} {IS_ARCHIVED}"
+            yield archived[-1], f"{archived[-1]} {vault_contents.IS_ARCHIVED}"
 
     def after_deleting(self, images: Collection[str], segments: Collection[SliceName] = ()) -> Restorable:
         gone, contents = set(segments), self.contents.without(images)
@@ -145,9 +139,9 @@ class Restorable:
         return replace(found, last_ms=max([found.last_ms, *idle_times]))
 
 
-def survey(vault: Vault, contents: VaultContents | None = None) -> Restorable:
+def survey(vault: Vault, contents: vault_contents.VaultContents | None = None) -> Restorable:
     """Lists a vault, unless `contents` are given, and reads its erasure list. Raises the errors of `list_contents`."""
-    contents = contents or list_contents(vault)
+    contents = contents or vault_contents.list_contents(vault)
     try:
         read_erasures(vault)
     except UnfitArchive as error:
@@ -157,14 +151,14 @@ def survey(vault: Vault, contents: VaultContents | None = None) -> Restorable:
 
 def has_backup_since(vault: Vault, log_index: int) -> bool:
     """Whether an intact backup of the whole server includes that entry, so that later targets need no earlier log."""
-    contents = list_contents(vault)
+    contents = vault_contents.list_contents(vault)
     intact = (image for image in contents.images if image.image not in contents.damage)
     return any(image.is_whole_server and image.log_index >= log_index for image in intact)
 
 
 def confirm_written(vault: Vault, image: ImageManifest) -> None:
     """Raises NotRestorable unless the vault has a base backup and its chain in full. Lists nothing else."""
-    if reason := Restorable(list_chain(vault, image), None).obstacle(image.image):
+    if reason := Restorable(vault_contents.list_chain(vault, image), None).obstacle(image.image):
         raise NotRestorable(
             f"The new base backup {image.image} cannot be restored from {vault.url}: {reason}.",
             "Its objects may have been deleted meanwhile. Run the command again.",

@@ -88,10 +88,9 @@ def give_all_away() -> None:
 
 def make_hasty() -> None:
     """Makes the server take a checkpoint in every second with writes."""
-    from rewinddb.backup.service.checkpoints import lifecycle, policy
+    from rewinddb.backup.service.checkpoints import policy
 
     policy.MIN_INTERVAL_S = policy.MAX_INTERVAL_S = 1.0  # type: ignore[misc]
-    lifecycle.MIN_INTERVAL_S = 1.0  # it has imported the value already
 
 
 def make_impatient() -> None:
