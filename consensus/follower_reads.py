@@ -54,6 +54,7 @@ class _Batch:
     log_index: int = 0  # from the reply
 
 
+@dataclass(eq=False, repr=False)
 class FollowerReads:
     """Both sides of the protocol, for one member.
 
@@ -63,21 +64,16 @@ class FollowerReads:
         unapplied: Confirmed batches that wait for their index.
     """
 
-    def __init__(
-        self,
-        node: ReadingNode,
-        send: Callable[[Sequence[Message]], None],
-        reactor: Reactor,
-        soon: Callable[[Callable[[], None]], object],
-    ) -> None:
+    node: ReadingNode
+    send: Callable[[Sequence[Message]], None]
+    reactor: Reactor
+    soon: Callable[[Callable[[], None]], object]
+
+    def __post_init__(self) -> None:
         self.newest_soft: Callable[[], tuple[int, int]] = lambda: (0, 0)
         self.confirming_term = -1
         self.unapplied: list[_Batch] = []
-        self._node = node
-        self._core = node.core
-        self._send = send
-        self._reactor = reactor
-        self._soon = soon
+        self._core = self.node.core
         self._next = _Batch()
         self._requested: _Batch | None = None
         self._is_request_due = False
@@ -107,10 +103,10 @@ class FollowerReads:
         core = self._core
         return (
             not self._is_stopped
-            and not self._node.is_paused
+            and not self.node.is_paused
             and core.leader_id not in (NO_MEMBER, core.id)
             and core.raft_term != self._unsupported_term
-            and (core.raft_term, self._node.applied_index) >= self._lagging_until
+            and (core.raft_term, self.node.applied_index) >= self._lagging_until
         )
 
     def _schedule_request(self) -> None:
@@ -118,12 +114,12 @@ class FollowerReads:
             return
         if len(self._next.callbacks) >= self._expected_count:
             self._is_request_due = True
-            self._soon(self._request)
+            self.soon(self._request)
             if self._gather_timer is not None:
                 self._gather_timer.cancel()
                 self._gather_timer = None
         elif self._gather_timer is None:
-            self._gather_timer = self._reactor.callLater(MAX_GATHER_S, self._request)
+            self._gather_timer = self.reactor.callLater(MAX_GATHER_S, self._request)
 
     def _request(self) -> None:
         self._is_request_due, self._gather_timer = False, None
@@ -138,7 +134,7 @@ class FollowerReads:
         batch.raft_term = core.raft_term
         batch.deadline_tick = core.ticks + core.config.election_ticks // 2
         self._requested = batch
-        self._send([Message(Kind.READ_INDEX, core.leader_id, core.id, entries=[Entry(0, 0, data=batch.request_id)])])
+        self.send([Message(Kind.READ_INDEX, core.leader_id, core.id, entries=[Entry(0, 0, data=batch.request_id)])])
 
     def _on_reply(self, reply: Message) -> None:
         batch = self._requested
@@ -158,7 +154,7 @@ class FollowerReads:
 
     def release_applied(self) -> None:
         """Completes the confirmed reads whose index is applied."""
-        while self.unapplied and self.unapplied[0].log_index <= self._node.applied_index:
+        while self.unapplied and self.unapplied[0].log_index <= self.node.applied_index:
             batch = self.unapplied.pop(0)
             if batch.raft_term == self._core.raft_term:
                 report_all(batch.callbacks, None)
@@ -207,12 +203,12 @@ class FollowerReads:
 
     def _on_request(self, request: Message) -> None:
         core = self._core
-        if not self._node.can_serve:
+        if not self.node.can_serve:
             self._reject(request)
         elif core.has_lease and request.entries[0].data.startswith(BY_LEASE):
             self._reply(request, core.raft_term)
         else:
-            self._node.read_index(partial(self._reply, request, core.raft_term))
+            self.node.read_index(partial(self._reply, request, core.raft_term))
 
     def _reply(self, request: Message, raft_term: int, error: Exception | None = None) -> None:
         core = self._core
@@ -220,17 +216,15 @@ class FollowerReads:
             self._reject(request)
             return
         self.confirming_term = raft_term
-        self._node.revealed_index = core.log.committed
+        self.node.revealed_index = core.log.committed
         soft_index, soft_term = self.newest_soft()
         reply = Message(Kind.READ_INDEX_REPLY, request.sender, core.id, raft_term, entries=request.entries)
         reply.index = max(core.log.committed, soft_index if soft_term == raft_term else 0)
         reply.context = CONFIRMED
-        self._send([reply])
+        self.send([reply])
 
     def _reject(self, request: Message) -> None:
-        self._send(
-            [Message(Kind.READ_INDEX_REPLY, request.sender, self._core.id, entries=request.entries, reject=True)]
-        )
+        self.send([Message(Kind.READ_INDEX_REPLY, request.sender, self._core.id, entries=request.entries, reject=True)])
 
 
 def _fail(batch: _Batch) -> None:

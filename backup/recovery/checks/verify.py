@@ -290,11 +290,9 @@ def _check_chain(contents: VaultContents, report: VerifyReport) -> None:
 def _check_objects(
     vault: Vault, contents: VaultContents, report: VerifyReport, progress: Progress, part: tuple[int, int] | None
 ) -> None:
-    objects: list[tuple[str, Callable[[], tuple[int, int]]]] = []
-    for image in contents.images:
-        for block in image.blocks:
-            if block.name in contents.sizes:  # otherwise already reported as missing
-                objects.append((block.name, lambda block=block: _read_block(vault, block)))  # type: ignore[misc]
+    # Any other block has been reported as missing.
+    blocks = (block for image in contents.images for block in image.blocks if block.name in contents.sizes)
+    objects = [(block.name, partial(_read_block, vault, block)) for block in blocks]
     listed = (one for image in contents.images for one in image.index_blocks)
     entries = {one.name: one for one in listed if contents.sizes.get(one.name) == one.stored_bytes}
     objects += [(name, partial(_read_block, vault, block)) for name, block in entries.items()]

@@ -126,10 +126,7 @@ def check_space(data_dir: Path, needed: int) -> None:
 
 
 def _read_catalog(rows: Path) -> Catalog:
-    engine = RocksEngine(rows, RocksSettings(cache_bytes=8 << 20))
-    try:
+    with closing(RocksEngine(rows, RocksSettings(cache_bytes=8 << 20))) as engine:
         catalog = Catalog()
         load_catalog(engine, catalog)
         return catalog
-    finally:
-        engine.close()

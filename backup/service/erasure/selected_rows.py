@@ -64,9 +64,8 @@ class SelectedRows:
     async def find(self, job: Job[ErasureJob], graph: TableGraph, skips: Callable[[str], bool]) -> list[NamedKeys]:
         """Returns the keys in parts for one log entry each. `skips` gets a vault's name. Raises BadSetting."""
         groups = list(_groups(job.row, graph))
-        if other := next(
-            (one.table for one in self._conditions if one.table not in (None, *(g.name for g in groups))), None
-        ):
+        selected = (None, *(group.name for group in groups))
+        if other := next((one.table for one in self._conditions if one.table not in selected), None):
             raise BadSetting(f"A condition of `where` names {other}, which is not among the selected tables.")
         request = FindKeys(groups=groups, conditions=self._conditions)
         job.row = replace(job.row, phase="finding the rows")
@@ -163,9 +162,8 @@ class SelectedRows:
         except LogReleased:
             return [f"The writes during the erasure could not be checked. {advice}"]
         late = sum(len(keys - self._groups[name].keys) for name, keys in finder.found.keys.items())
-        return [f"While the erasure ran, clients wrote {plural(late, 'more row')} that it selects. {advice}"] * bool(
-            late
-        )
+        text = f"While the erasure ran, clients wrote {plural(late, 'more row')} that it selects. {advice}"
+        return [text] if late else []
 
 
 def _groups(row: ErasureJob, graph: TableGraph) -> Iterator[KeyGroup]:

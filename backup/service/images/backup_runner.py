@@ -102,15 +102,9 @@ class BackupRunner:
         unknown = [vault for vault in vaults if all(image.vault != vault.name for image in job.row.images)]
         found = list(zip(unknown, await self._look_up(job, unknown, log_index), strict=True))
         completed = [_stored_image(vault, image, outcome) for vault, (image, outcome) in found if image]
-        job.row = replace(
-            job.row,
-            images=[*job.row.images, *completed],
-            warnings=[
-                f"In vault {vault.name}, {outcome.error}"
-                for vault, (image, outcome) in found
-                if not image and outcome.error != INCOMPLETE
-            ],
-        )
+        failed = ((vault, outcome.error) for vault, (image, outcome) in found if not image)
+        warnings = [f"In vault {vault.name}, {error}" for vault, error in failed if error != INCOMPLETE]
+        job.row = replace(job.row, images=[*job.row.images, *completed], warnings=warnings)
 
     async def _look_up(
         self, job: Job[BackupJob], vaults: Sequence[VaultDocument], log_index: int

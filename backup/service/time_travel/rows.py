@@ -5,6 +5,7 @@ failure, the next query tries again. Until then, a few rows of a large table are
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -85,24 +86,18 @@ def open_storage(folder: Path, catalog: Catalog) -> StoreView:
     return StoreView(reader, catalog, counts, sindexes)
 
 
+@dataclass(eq=False, repr=False)
 class PointInTimeRows:
     """The rows at one target. `on_read` is called on every read, for idle detection."""
 
-    def __init__(
-        self,
-        catalog: Catalog,
-        log_index: int,
-        fibers: Fibers,
-        add_table: AddTable,
-        lookups: RowLookups,
-        on_read: Callable[[], None],
-    ) -> None:
-        self.catalog = catalog
-        self.applied_index = log_index
-        self._fibers = fibers
-        self._add_table = add_table
-        self._lookups = lookups
-        self._on_read = on_read
+    catalog: Catalog
+    applied_index: int
+    fibers: Fibers
+    add_table: AddTable
+    lookups: RowLookups
+    on_read: Callable[[], None]
+
+    def __post_init__(self) -> None:
         self._view: StoreView | None = None
         self._table_ids: frozenset[int] = frozenset()  # those that `_view` has
         self._is_layered = False  # then it has no indexes
@@ -117,18 +112,18 @@ class PointInTimeRows:
 
     def _table(self, table_id: int, *, needs_indexes: bool = False) -> StoreView:
         """Returns a view that has a table, waiting for its rebuild if necessary. It is valid until the fiber yields."""
-        self._on_read()
+        self.on_read()
         while table_id not in self._table_ids or (needs_indexes and self._is_layered):
             self._check_open()
             if self._adding is None or self._adding[1].is_done:
-                self._adding = table_id, SharedResult(self._add_table(table_id, needs_indexes))
+                self._adding = table_id, SharedResult(self.add_table(table_id, needs_indexes))
             added_id, result = self._adding
             try:
-                result.wait(self._fibers)
+                result.wait(self.fibers)
             except ReqlOpFailedError:
                 if added_id == table_id or not result.is_done:
                     raise
-            self._on_read()
+            self.on_read()
         assert self._view is not None
         return self._view
 
@@ -141,12 +136,12 @@ class PointInTimeRows:
         if table_id in self._table_ids:
             return self._table(table_id).get_many(table_id, keys)
         self._check_open()
-        self._on_read()
-        found = self._lookups.cached(table_id, keys)
+        self.on_read()
+        found = self.lookups.cached(table_id, keys)
         if missing := set(keys) - found.keys():
-            if not self._lookups.try_charge(table_id, len(missing)) and (view := self._table_if_it_fits(table_id)):
+            if not self.lookups.try_charge(table_id, len(missing)) and (view := self._table_if_it_fits(table_id)):
                 return view.get_many(table_id, keys)
-            found |= _wait(self._fibers, Deferred.fromCoroutine(self._lookups.find(table_id, list(missing))))
+            found |= _wait(self.fibers, Deferred.fromCoroutine(self.lookups.find(table_id, list(missing))))
             self._check_open()  # an erasure may have closed it, and the job may have read the erased rows before
         return [found[key] for key in keys]
 
@@ -156,7 +151,7 @@ class PointInTimeRows:
         except ReqlOpFailedError as error:
             if not (isinstance(error.__cause__, WorkerFailed) and error.__cause__.kind == NoScratchSpace.__name__):
                 raise
-        self._lookups.postpone_rebuild(table_id)
+        self.lookups.postpone_rebuild(table_id)
         return None
 
     def _check_open(self) -> None:
@@ -192,5 +187,5 @@ class PointInTimeRows:
     def close(self) -> None:
         """Closes the engine. Queries that still read from it fail."""
         self.is_closed = True
-        self._lookups.clear()
+        self.lookups.clear()
         self.switch(None, frozenset())
