@@ -30,6 +30,8 @@ _MAX_LZMA_MEMORY = 256 << 20
 _MAX_ZST_WINDOW = 128 << 20
 _ZST_INPUT_BYTES = 1 << 10  # expands to at most 32 MiB
 _READ_BYTES = 1 << 18
+_ZLIB_ERROR = cast(type[Exception], zlib_ng.error)  # the library's stub declares an instance
+_DECOMPRESSION_ERRORS = (OSError, EOFError, _ZLIB_ERROR, lzma.LZMAError, zstandard.ZstdError, MemoryError)
 
 
 class Codec:
@@ -132,7 +134,7 @@ def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: 
 
 def _decompressing_reader(raw: IO[bytes], compression: str) -> IO[bytes]:
     if compression == "gz":
-        return cast(IO[bytes], gzip_ng.GzipNGFile(fileobj=raw))
+        return cast(IO[bytes], gzip_ng.GzipNGFile(fileobj=raw))  # type: ignore[no-untyped-call]
     if compression == "bz2":
         return cast(IO[bytes], bz2.BZ2File(raw))
     if compression == "xz":
@@ -251,7 +253,7 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
             return start[:size]
         try:
             return start + self._stream.read(size if size < 0 else size - len(start))
-        except (OSError, EOFError, zlib_ng.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+        except _DECOMPRESSION_ERRORS as error:
             if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
                 raise UnfitArchive(
                     f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",

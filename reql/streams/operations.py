@@ -75,7 +75,7 @@ class Operation:
         fields = self.reads()
         return None if fields is None or len(fields) > MAX_PATHS else [(name,) for name in fields]
 
-    def required_values(self, env: Env) -> dict[FieldPath, bytes]:
+    def required_values(self, env: Env) -> dict[tuple[str, ...], bytes]:
         """Returns the keys of the values without which it drops a plain object, and raises no error."""
         return {}
 
