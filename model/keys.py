@@ -109,9 +109,7 @@ def _check_ptype(datum: dict[str, Any]) -> None:
             "Cannot use a geometry value as a key value in a primary or non-geospatial secondary index."
         )
     if name not in (TIME, BINARY):
-        raise ReqlQueryLogicError(
-            f"Cannot use pseudotype {type_name(datum)} as a primary or secondary key value .",
-        )
+        raise ReqlQueryLogicError(f"Cannot use pseudotype {type_name(datum)} as a primary or secondary key value .")
 
 
 def _check_text(text: str) -> None:
@@ -197,7 +195,7 @@ def primary_key_bytes(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
     _check_primary(datum, pace)
     if kind is not bool and _rethinkdb_size(datum) > MAX_PRIMARY_KEY:
         raise ReqlQueryLogicError(
-            f"Primary key too long (max {MAX_PRIMARY_KEY - 1} characters): {print_datum(datum, pace)}",
+            f"Primary key too long (max {MAX_PRIMARY_KEY - 1} characters): {print_datum(datum, pace)}"
         )
     return _encode(datum, pace)
 

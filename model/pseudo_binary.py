@@ -38,9 +38,7 @@ def _padded(text: str) -> bytes:
     if letters.translate(None, _LETTERS) and (illegal := _ILLEGAL.search(before)):
         raise ReqlQueryLogicError(f"Invalid base64 character found: '{illegal[0]}'.")
     if len(letters) % 4 == 1:
-        raise ReqlQueryLogicError(
-            "Invalid base64 length: 1 character remaining, cannot decode a full byte.",
-        )
+        raise ReqlQueryLogicError("Invalid base64 length: 1 character remaining, cannot decode a full byte.")
     if after.strip("=\r\n \t"):
         raise ReqlQueryLogicError("Invalid base64 format, data found after padding character '='.")
     return letters + b"=" * (-len(letters) % 4)

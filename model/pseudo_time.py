@@ -104,9 +104,7 @@ def _validated_slowly(datum: dict[str, Any]) -> dict[str, Any]:
     if not problem:
         problem = next((f"no field `{key}`" for key in ("epoch_time", "timezone") if key not in fixed), "")
     if problem:
-        raise ReqlQueryLogicError(
-            f"Invalid time object constructed ({problem}):\n{trunc_print({**datum, **fixed})}",
-        )
+        raise ReqlQueryLogicError(f"Invalid time object constructed ({problem}):\n{trunc_print({**datum, **fixed})}")
     return fixed
 
 

@@ -246,10 +246,7 @@ class UserDirectory:
     """
 
     def __init__(
-        self,
-        lookup: Callable[[str], Credential | None],
-        secret: bytes,
-        seconds: MonotonicClock = monotonic_seconds,
+        self, lookup: Callable[[str], Credential | None], secret: bytes, seconds: MonotonicClock = monotonic_seconds
     ) -> None:
         self._lookup = lookup
         self._secret = secret

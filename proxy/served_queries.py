@@ -13,13 +13,7 @@ import msgspec
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.errors import (
-    STREAM_LOST,
-    NotLeader,
-    ReqlError,
-    ReqlOpIndeterminateError,
-    ReqlResourceLimitError,
-)
+from rewinddb.model.errors import STREAM_LOST, NotLeader, ReqlError, ReqlOpIndeterminateError, ReqlResourceLimitError
 from rewinddb.model.users import USERS, Login
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.connection_order import ConnectionOrder, RefusedChains

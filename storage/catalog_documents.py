@@ -81,14 +81,7 @@ def system_key(collection: str, key: str) -> bytes:
 
 
 def _table_effects(table: Table) -> list[Effect]:
-    made: Effect = CreateTable(
-        table.table_id,
-        table.uuid,
-        table.database,
-        table.name,
-        table.primary_key,
-        table.options,
-    )
+    made: Effect = CreateTable(table.table_id, table.uuid, table.database, table.name, table.primary_key, table.options)
     return [made] if table.write_hook is None else [made, SetWriteHook(table.table_id, table.write_hook)]
 
 

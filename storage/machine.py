@@ -31,15 +31,7 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import (
-    DELETE_ROW,
-    PUT_ROW,
-    PUT_ROWS,
-    Effect,
-    decode_stored,
-    expand_packed,
-    packed_contents,
-)
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, expand_packed, packed_contents
 from rewinddb.model.effect_types import (
     CreateTable,
     DropIndex,
@@ -59,13 +51,7 @@ from rewinddb.storage.catalog_entry import CatalogEntry, delete_index, delete_ta
 from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.entry_batch import EntryBatch
 from rewinddb.storage.index_builds import IndexBuilds
-from rewinddb.storage.layout import (
-    PREFIX_BYTES,
-    count_key,
-    ready_key,
-    sindex_prefix,
-    table_prefix,
-)
+from rewinddb.storage.layout import PREFIX_BYTES, count_key, ready_key, sindex_prefix, table_prefix
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
 from rewinddb.storage.sindex import IndexedTable, Sindex

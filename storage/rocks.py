@@ -47,11 +47,7 @@ from rocksdict import (
     WriteOptions,
 )
 
-from rewinddb.model.errors import (
-    Corrupt,
-    NoSpace,
-    Overloaded,
-)
+from rewinddb.model.errors import Corrupt, NoSpace, Overloaded
 from rewinddb.storage.compaction_governor import CompactionGovernor
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.disk_latency import DiskLatency
@@ -62,13 +58,7 @@ from rewinddb.storage.layout import UNUSED_PREFIX
 from rewinddb.storage.manifest import CURRENT, is_complete
 from rewinddb.storage.prefetch import Prefetcher
 from rewinddb.storage.rocks_errors import TooManySkips, convert_error, damage_error
-from rewinddb.storage.rocks_options import (
-    DEFAULT_SETTINGS,
-    MAX_SKIPS,
-    SLOWDOWN_FILES,
-    RocksSettings,
-    database_options,
-)
+from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, MAX_SKIPS, SLOWDOWN_FILES, RocksSettings, database_options
 from rewinddb.storage.rocks_views import KeyValue, MovingBound, RocksView, columns, last_key, walk, walk_values
 from rewinddb.storage.tombstone_ranges import TombstoneRanges
 
@@ -298,10 +288,7 @@ class RocksEngine(RocksReader):
     """A database open for writing. `pause(seconds)` sleeps between the attempts of a stalled write."""
 
     def __init__(
-        self,
-        directory: Path,
-        settings: RocksSettings = DEFAULT_SETTINGS,
-        pause: Callable[[float], None] = time.sleep,
+        self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, pause: Callable[[float], None] = time.sleep
     ) -> None:
         self._lock = threading.RLock()  # a checkpoint may be taken on another thread, between two writes
         self._closing = threading.Lock()  # rocksdict refuses to close while another thread flushes

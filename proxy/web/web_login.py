@@ -51,10 +51,7 @@ class WebSessions:
     """All sessions by their secret keys."""
 
     def __init__(
-        self,
-        credential: Callable[[str], object],
-        random_bytes: Callable[[int], bytes],
-        seconds: MonotonicClock,
+        self, credential: Callable[[str], object], random_bytes: Callable[[int], bytes], seconds: MonotonicClock
     ) -> None:
         self._credential = credential
         self._random_bytes = random_bytes

@@ -461,11 +461,7 @@ class ReqlEvaluator:
         self._shapes[key[0], compact_copy(key[1])] = shape
 
     def _run(
-        self,
-        shape: CompiledQuery,
-        parameters: list[Any],
-        context: QueryContext,
-        parts: ScanStrategy | None,
+        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, parts: ScanStrategy | None
     ) -> Response | DeferredResponse:
         """Runs a query and records a client's. A part of a scan is recorded by the process that has requested it."""
         is_internal = parts.__class__ is PartScan or context.address == SERVER_ADDRESS

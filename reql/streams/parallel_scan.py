@@ -106,13 +106,7 @@ class PartScan:
     """
 
     def __init__(
-        self,
-        scan_id: tuple[int, int],
-        keys: Range,
-        before: int,
-        now_s: float,
-        log_index: int,
-        ends: Callable[[], bool],
+        self, scan_id: tuple[int, int], keys: Range, before: int, now_s: float, log_index: int, ends: Callable[[], bool]
     ) -> None:
         self.now_s: float | None = now_s
         self.log_index = log_index

@@ -17,12 +17,7 @@ from typing import Any, Final
 
 import orjson
 
-from rewinddb.model.pacing import (
-    MIN_STEPWISE_ITEMS,
-    MaybeYield,
-    never_yield,
-    paced,
-)
+from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, paced
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import MAX_INT, is_make_array, literal
 from rewinddb.reql.syntax.nodes import MISSING, Parameter

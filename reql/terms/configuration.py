@@ -147,10 +147,7 @@ def _repair(env: Env, database: Db, table: Table | None, optargs: dict[str, Any]
     """Validates `emergency_repair`, then fails: a server that can answer has not lost its quorum."""
     mode = optargs["emergency_repair"]
     if as_string(env, mode) not in REPAIRS:
-        fail(
-            '`emergency_repair` should be "unsafe_rollback" or "unsafe_rollback_or_erase"',
-            "emergency_repair",
-        )
+        fail('`emergency_repair` should be "unsafe_rollback" or "unsafe_rollback_or_erase"', "emergency_repair")
     if any(name in optargs for name in LAYOUT_OPTARGS):
         fail("In emergency repair mode, you can't specify shards, replicas, etc.")
     if table is None:

@@ -26,14 +26,7 @@ from rewinddb.reql.syntax.traits import FORBIDS_WRITES, INLINABLE, PROPAGATES_RO
     lifts=range(2),
 )
 def fold(
-    env: Env,
-    value: Any,
-    base: Any,
-    func: Func,
-    *,
-    path: Path,
-    emit: Func | None = None,
-    final_emit: Func | None = None,
+    env: Env, value: Any, base: Any, func: Func, *, path: Path, emit: Func | None = None, final_emit: Func | None = None
 ) -> Any:
     """The accumulator at the end (through `final_emit`), or with `emit` the stream of all that was emitted."""
     if func.arity is not None and func.arity not in (0, 2):

@@ -287,9 +287,7 @@ def _index(env: Env, table: Table, name: str, term_name: str) -> tuple[StoredTab
         raise ReqlOpFailedError(f"Index `{name}` was not found on table `{table.db.name}.{table.name}`.")
     index = source.index(env, name)
     if not index.definition.get("geo"):
-        fail(
-            f"Index `{name}` is not a geospatial index.  {term_name} can only be used with a geospatial index.",
-        )
+        fail(f"Index `{name}` is not a geospatial index.  {term_name} can only be used with a geospatial index.")
     return source, index
 
 

@@ -165,10 +165,7 @@ class _RequestState:
 
 def _method(name: str) -> str:
     if name not in METHODS:
-        fail(
-            f"`method` ({name}) is not recognized (GET, HEAD, POST, PUT, PATCH and DELETE are allowed).",
-            "method",
-        )
+        fail(f"`method` ({name}) is not recognized (GET, HEAD, POST, PUT, PATCH and DELETE are allowed).", "method")
     return name
 
 

@@ -364,9 +364,7 @@ def _hook_definition(env: Env, source: Any) -> dict[str, Any] | None:
     if d.is_ptype(source, "BINARY"):
         raw = pseudo_binary.binary_bytes(source)
         if not raw.startswith(b"$reql_write_hook_function$"):
-            fail(
-                "Cannot create a write hook except from a reql_write_hook_function returned from `get_write_hook`.",
-            )
+            fail("Cannot create a write hook except from a reql_write_hook_function returned from `get_write_hook`.")
         try:
             return hook_from_blob(raw)
         except UnfitArchive as error:

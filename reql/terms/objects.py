@@ -88,13 +88,7 @@ obj_or_seq(Term.GET_FIELD, "get_field", "2", poly=SKIP_MAP, takes=(as_string,), 
 )
 
 
-@special(
-    Term.BRACKET,
-    "bracket",
-    "2",
-    optargs={"_NO_RECURSE_": as_bool},
-    traits=_OF_ONE_FIELD,
-)
+@special(Term.BRACKET, "bracket", "2", optargs={"_NO_RECURSE_": as_bool}, traits=_OF_ONE_FIELD)
 def bracket_term(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     """`x['field']` on objects and sequences of them, `x[number]` as `nth`."""
     plan = ObjectTermPlan(compiler, Term.BRACKET, raw, path, _field_getter, poly=SKIP_MAP, takes=(as_string,))

@@ -326,10 +326,7 @@ def _between(env: Env, part: TableSlice, low: Any, high: Any, optargs: dict[str,
 def between(env: Env, part: TableSlice, low: Any, high: Any, **optargs: Any) -> TableSlice:
     for at, bound in ((1, low), (2, high)):
         if bound is None:
-            fail(
-                "Cannot use `null` in BETWEEN, use `r.minval` or `r.maxval` to denote unboundedness.",
-                at,
-            )
+            fail("Cannot use `null` in BETWEEN, use `r.minval` or `r.maxval` to denote unboundedness.", at)
     return _between(env, part, low, high, optargs)
 
 

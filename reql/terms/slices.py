@@ -8,14 +8,7 @@ from typing import Any
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import SingleSelection, Value, as_integer
 from rewinddb.reql.streams.positional_access import as_small_integer, nth, slice_datum
-from rewinddb.reql.streams.row_sources import (
-    Rows,
-    Stream,
-    as_rows,
-    is_sequence,
-    preserve_selection,
-    ungrouped_stream,
-)
+from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, is_sequence, preserve_selection, ungrouped_stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import fail, term

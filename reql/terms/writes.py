@@ -32,13 +32,7 @@ from rewinddb.reql.runtime.values import (
     as_string,
     as_table,
 )
-from rewinddb.reql.streams.row_sources import (
-    MAX_CHUNK,
-    as_selection,
-    grouped_value,
-    over_groups,
-    ungrouped_stream,
-)
+from rewinddb.reql.streams.row_sources import MAX_CHUNK, as_selection, grouped_value, over_groups, ungrouped_stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_at_path, convert_value, producer_path
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term

@@ -19,13 +19,7 @@ from msgspec.structs import replace
 from twisted.python.failure import Failure
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.model.constraints import (
-    Unique,
-    all_constraints,
-    constraints_of,
-    drop_index_effects,
-    indexes_by_id,
-)
+from rewinddb.model.constraints import Unique, all_constraints, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
