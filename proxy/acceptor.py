@@ -13,6 +13,7 @@ import select
 import socket
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from typing import Any, Final
 
 from rewinddb.operating_system.open_files import DESCRIPTORS
@@ -27,6 +28,7 @@ STALL_CHECK_INTERVAL_S: Final = 1.0
 FD_CHECK_EVERY: Final = 4  # check the file descriptor budget once per this many connections accepted by the loop
 
 
+@dataclass(eq=False, repr=False)
 class Acceptor:
     """Accepts connections on a set of listening sockets.
 
@@ -36,19 +38,14 @@ class Acceptor:
         may_use_reserve: See `DescriptorBudget.refusal`.
     """
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        protocol_factory: Callable[[], Any],
-        hand_off: Callable[[socket.socket], bool] = lambda connection: False,
-        *,
-        may_use_reserve: bool = False,
-    ) -> None:
+    loop: asyncio.AbstractEventLoop
+    protocol_factory: Callable[[], Any]
+    hand_off: Callable[[socket.socket], bool] = lambda connection: False
+    _: KW_ONLY
+    may_use_reserve: bool = False
+
+    def __post_init__(self) -> None:
         self.listening: list[socket.socket] = []
-        self._loop = loop
-        self._protocol_factory = protocol_factory
-        self._hand_off = hand_off
-        self._may_use_reserve = may_use_reserve
         self._adoptions: dict[asyncio.Task[Any], socket.socket] = {}
         self.adopting: set[socket.socket] = set()  # the connections whose protocol is not yet connected
         self._servers: dict[socket.socket, asyncio.AbstractServer] = {}  # by listening socket
@@ -62,7 +59,7 @@ class Acceptor:
     def add(self, listening: socket.socket) -> None:
         """Starts accepting on an additional socket."""
         self.listening.append(listening)
-        self._loop.add_reader(listening.fileno(), self._accept, listening)
+        self.loop.add_reader(listening.fileno(), self._accept, listening)
         if self._uses_loop_server:
             self._start_loop_server(listening)
 
@@ -70,7 +67,7 @@ class Acceptor:
         """Stops accepting and closes the sockets."""
         self.use_loop_server(enabled=False)
         for listening in self.listening:
-            self._loop.remove_reader(listening.fileno())
+            self.loop.remove_reader(listening.fileno())
             listening.close()
         self.listening.clear()
 
@@ -84,38 +81,38 @@ class Acceptor:
         if enabled:
             for listening in self.listening:
                 self._start_loop_server(listening)
-            self._stall_check_timer = self._loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
+            self._stall_check_timer = self.loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
             return
         for listening, server in self._servers.items():
             server.close()
-            self._loop.add_reader(listening.fileno(), self._accept, listening)
+            self.loop.add_reader(listening.fileno(), self._accept, listening)
         self._servers.clear()
 
     # -- accepting through the event loop
 
     def _start_loop_server(self, listening: socket.socket) -> None:
-        task = self._loop.create_task(self._create_loop_server(listening))
+        task = self.loop.create_task(self._create_loop_server(listening))
         self._starting_tasks.add(task)
         task.add_done_callback(self._starting_tasks.discard)
 
     async def _create_loop_server(self, listening: socket.socket) -> None:
         try:
             duplicate = socket.socket(fileno=socket.dup(listening.fileno()))
-            server = await self._loop.create_server(self._build_protocol, sock=duplicate, backlog=BACKLOG)
+            server = await self.loop.create_server(self._build_protocol, sock=duplicate, backlog=BACKLOG)
         except OSError as error:
             log.warning("event loop cannot accept connections; falling back to explicit accepts: %s", error)
             return
         if self._uses_loop_server and listening in self.listening:
             self._servers[listening] = server
-            self._loop.remove_reader(listening.fileno())
+            self.loop.remove_reader(listening.fileno())
         else:  # the mode changed or the acceptor stopped in the meantime
             server.close()
 
     def _build_protocol(self) -> Any:
         self._accepted += 1
         if self._refusal is not None or self._accepted % FD_CHECK_EVERY == 0:
-            self._refusal = DESCRIPTORS.refusal(None, self._may_use_reserve)
-        return self._protocol_factory() if self._refusal is None else _RejectingProtocol(self._refusal)
+            self._refusal = DESCRIPTORS.refusal(None, self.may_use_reserve)
+        return self.protocol_factory() if self._refusal is None else _RejectingProtocol(self._refusal)
 
     def _check_for_stall(self) -> None:
         """Falls back to explicit accepts if connections are pending and the loop accepted none since the last check."""
@@ -130,7 +127,7 @@ class Acceptor:
             return
         else:
             self._accepted_at_last_backlog = self._accepted
-        self._stall_check_timer = self._loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
+        self._stall_check_timer = self.loop.call_later(STALL_CHECK_INTERVAL_S, self._check_for_stall)
 
     # -- explicit accepts
 
@@ -142,13 +139,13 @@ class Acceptor:
                 return
             except OSError as error:
                 log.error("cannot accept connections: %s", error)
-                self._loop.remove_reader(listening.fileno())
-                self._loop.call_later(ACCEPT_RETRY_S, self._resume_accepting, listening)
+                self.loop.remove_reader(listening.fileno())
+                self.loop.call_later(ACCEPT_RETRY_S, self._resume_accepting, listening)
                 return
-            refusal = DESCRIPTORS.refusal(connection.fileno(), self._may_use_reserve)
+            refusal = DESCRIPTORS.refusal(connection.fileno(), self.may_use_reserve)
             if refusal is not None:
                 refuse(connection, refusal)
-            elif self._hand_off(connection):
+            elif self.hand_off(connection):
                 connection.close()
             else:
                 self.adopt(connection)
@@ -159,12 +156,12 @@ class Acceptor:
         def build_protocol() -> Any:
             # The loop schedules `connection_made` right behind this call. The task ends two iterations later, and a
             # connection that stayed in `adopting` until then would count twice when the next one is placed.
-            self._loop.call_soon(self.adopting.discard, connection)
-            return (protocol_factory or self._protocol_factory)()
+            self.loop.call_soon(self.adopting.discard, connection)
+            return (protocol_factory or self.protocol_factory)()
 
         connection.setblocking(False)  # noqa: FBT003
         self.adopting.add(connection)
-        task = self._loop.create_task(self._loop.connect_accepted_socket(build_protocol, connection))
+        task = self.loop.create_task(self.loop.connect_accepted_socket(build_protocol, connection))
         self._adoptions[task] = connection
         task.add_done_callback(self._adopted)
 
@@ -175,7 +172,7 @@ class Acceptor:
 
     def _resume_accepting(self, listening: socket.socket) -> None:
         if listening in self.listening and not self._uses_loop_server:
-            self._loop.add_reader(listening.fileno(), self._accept, listening)
+            self.loop.add_reader(listening.fileno(), self._accept, listening)
 
 
 def refuse(connection: socket.socket, reason: str) -> None:

@@ -10,6 +10,7 @@ also catches loops that never call the scheduler.
 import logging
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from types import FrameType
 from typing import Any, Final, Protocol
 from weakref import WeakSet
@@ -56,6 +57,7 @@ class MemoryUsage(Protocol):
         """Returns how much more all processes of its container may allocate together, which may be negative."""
 
 
+@dataclass(eq=False, repr=False)
 class QueryGuard:
     """Monitors the CPU time and memory use of a pool's fibers.
 
@@ -69,31 +71,21 @@ class QueryGuard:
         states: What idle cursors pin. Required with `queues`.
     """
 
-    def __init__(
-        self,
-        pool: FiberPool,
-        memory: MemoryUsage,
-        describe: Callable[[Any], str | None],
-        thread_s: Callable[[], float] = time.thread_time,
-        on_long_step: Callable[[Any], object] = lambda item: None,
-        has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None,
-        release_memory: Callable[[], object] = lambda: None,
-        queues: Callable[[], Iterable[ClientQueue]] | None = None,
-        states: PinnedStates | None = None,
-    ) -> None:
-        self._pool = pool
-        self._memory = memory
-        self._describe = describe
-        self._thread_s = thread_s
-        self._on_long_step = on_long_step
-        self._has_written = has_written
-        self._release_memory = release_memory
-        self._queues = queues
-        self._states = states
+    pool: FiberPool
+    memory: MemoryUsage
+    describe: Callable[[Any], str | None]
+    thread_s: Callable[[], float] = time.thread_time
+    on_long_step: Callable[[Any], object] = lambda item: None
+    has_written: Callable[[Fiber], bool] = lambda fiber: fiber.wait is not None
+    release_memory: Callable[[], object] = lambda: None
+    queues: Callable[[], Iterable[ClientQueue]] | None = None
+    states: PinnedStates | None = None
+
+    def __post_init__(self) -> None:
         self._is_relieving = False
         self._relieved_at = 0  # the usage after queues were last examined, while it is above the limit
         self._victim: tuple[Fiber, Any] | None = None  # the last aborted fiber and its item, until that has ended
-        self._used = memory.used_bytes()
+        self._used = self.memory.used_bytes()
         self._tolerated = 0  # usage above the limit that is tolerated, since it may already have been freed
         self._seen: WeakSet[Fiber] = WeakSet()  # fibers that were running when a signal arrived
         self._step: tuple[Fiber | None, float] = (None, 0.0)
@@ -101,34 +93,34 @@ class QueryGuard:
 
     def check(self, signal: int, frame: FrameType | None) -> None:
         """Checks the limits, and raises Ended if the running query must be aborted."""
-        fiber = self._pool.current
+        fiber = self.pool.current
         if self._victim is not None and self._victim[0].item is not self._victim[1]:
             self._release_after_abort()
-        used = self._memory.used_bytes()
+        used = self.memory.used_bytes()
         grown, self._used = used - self._used, used
         if fiber is not None:
             self._attribute_usage(fiber, grown)
-            if self._pool.run_s() >= LONG_STEP_S:
-                self._on_long_step(fiber.item)
-        limit = min(self._memory.max_bytes, used + self._memory.container_spare_bytes())
-        expected = used + self._pool.run_queue_length * RUNNABLE_QUERY_BYTES
-        self._pool.is_short_of_memory = expected > limit - 2 * limit // HEADROOM_SHARE
+            if self.pool.run_s() >= LONG_STEP_S:
+                self.on_long_step(fiber.item)
+        limit = min(self.memory.max_bytes, used + self.memory.container_spare_bytes())
+        expected = used + self.pool.run_queue_length * RUNNABLE_QUERY_BYTES
+        self.pool.is_short_of_memory = expected > limit - 2 * limit // HEADROOM_SHARE
         if used > max(limit, self._tolerated):
             if not self._waits_for_relief(used, limit):
                 self._free_memory(fiber, frame, used, limit)
         elif used <= limit:
             self._tolerated = self._relieved_at = 0
-        if fiber is not None and self._thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
-            name = self._describe(fiber.item)
+        if fiber is not None and self.thread_s() - self._step_start_s >= MAX_STEP_S and _is_abortable(frame):
+            name = self.describe(fiber.item)
             if name is not None:
                 log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
                 raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
 
     def _waits_for_relief(self, used: int, limit: int) -> bool:
         """Has the queues examined, outside the signal handler. Returns whether the abort of a query may wait."""
-        if self._queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
+        if self.queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
             self._is_relieving = True
-            self._pool.timers.callLater(0, self._start_relief, limit)
+            self.pool.timers.callLater(0, self._start_relief, limit)
         # A large query that never yields would keep that from happening. But all growth since the last signal is
         # attributed to the running query, so five short ones whose cursors hold 6 MB each look like one of 30 MB.
         headroom = limit // HEADROOM_SHARE
@@ -137,30 +129,30 @@ class QueryGuard:
 
     def _start_relief(self, limit: int) -> None:
         def relieve() -> None:
-            assert self._queues is not None and self._states is not None
+            assert self.queues is not None and self.states is not None
             try:
                 is_explained = self._victim is not None  # by a query whose memory is about to be freed
                 if not is_explained and overflow_largest(
-                    self._queues(),
-                    self._states,
+                    self.queues(),
+                    self.states,
                     self._trimmed_bytes,
                     limit,
                     self._largest_query,
-                    self._pool.maybe_yield,
+                    self.pool.maybe_yield,
                 ):
-                    self._release_memory()
+                    self.release_memory()
                     for fiber in self._seen:  # what they had allocated was in the queues
                         fiber.allocated_bytes = 0
-                    self._tolerated = self._memory.used_bytes() + MIN_VICTIM_BYTES
+                    self._tolerated = self.memory.used_bytes() + MIN_VICTIM_BYTES
             finally:
                 self._is_relieving = False
-                self._used = self._relieved_at = self._memory.used_bytes()
+                self._used = self._relieved_at = self.memory.used_bytes()
 
-        self._pool.run_task(relieve).addErrback(lambda failure: log.error("cannot free memory: %s", failure))
+        self.pool.run_task(relieve).addErrback(lambda failure: log.error("cannot free memory: %s", failure))
 
     def _trimmed_bytes(self) -> int:
-        self._release_memory()
-        return self._memory.used_bytes()
+        self.release_memory()
+        return self.memory.used_bytes()
 
     def _largest_query(self) -> int:
         return max((fiber.allocated_bytes for fiber in self._seen), default=0)
@@ -168,19 +160,19 @@ class QueryGuard:
     def _release_after_abort(self) -> None:
         """Otherwise each retry of the query would refill the heap unnoticed, and be aborted above the last one."""
         self._victim = None
-        self._release_memory()
-        self._used = self._memory.used_bytes()
+        self.release_memory()
+        self._used = self.memory.used_bytes()
         self._tolerated = min(self._tolerated, self._used + MIN_VICTIM_BYTES)
 
     def _abort_error(self, fiber: Fiber, reason: str) -> QueryAborted:
-        if self._has_written(fiber):
+        if self.has_written(fiber):
             return QueryAborted(ReqlOpIndeterminateError(f"{reason}  Its earlier writes remain applied."))
         return QueryAborted(ReqlResourceLimitError(reason))
 
     def _attribute_usage(self, fiber: Fiber, grown: int) -> None:
-        step = (fiber, self._pool.slice_start_s)
+        step = (fiber, self.pool.slice_start_s)
         if step != self._step:
-            self._step, self._step_start_s = step, self._thread_s()
+            self._step, self._step_start_s = step, self.thread_s()
         self._seen.add(fiber)
         fiber.allocated_bytes = max(0, fiber.allocated_bytes + grown)
 
@@ -188,22 +180,22 @@ class QueryGuard:
         """Ends the query that has allocated the most memory since it began."""
         for fiber in sorted(self._seen, key=lambda fiber: -fiber.allocated_bytes):
             taken = fiber.allocated_bytes
-            name = self._describe(fiber.item) if taken >= MIN_VICTIM_BYTES else None
+            name = self.describe(fiber.item) if taken >= MIN_VICTIM_BYTES else None
             if name is None:
                 continue
             if fiber is current and not _is_abortable(frame):
                 # A scan spends most of its time in the storage, where several signals in a row could find it.
-                self._pool.timers.callLater(0, self.check, 0, None)  # by then it has yielded
+                self.pool.timers.callLater(0, self.check, 0, None)  # by then it has yielded
                 return
             fiber.allocated_bytes = 0
             self._tolerated, self._victim = used + MIN_VICTIM_BYTES, (fiber, fiber.item)
-            if fiber.wait is not None and self._has_written(fiber):
+            if fiber.wait is not None and self.has_written(fiber):
                 return  # the log holds its writes; the memory is freed once they are applied
             log.warning(
                 "aborted a query that allocated %s (process uses %s, limit %s): %s",
                 format_size(taken), format_size(used), format_size(max(0, limit)), name,
             )  # fmt: skip
-            source = "that of its container" if limit < self._memory.max_bytes else "setting `limits.memory_bytes`"
+            source = "that of its container" if limit < self.memory.max_bytes else "setting `limits.memory_bytes`"
             ended = self._abort_error(
                 fiber, f"The query was aborted because the server reached its memory limit ({source})."
             )

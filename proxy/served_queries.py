@@ -5,6 +5,7 @@ Invariant: nothing is retried here. A query that cannot run is answered with Not
 
 from collections import defaultdict
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from functools import cached_property
 from typing import Any, Final
 from uuid import UUID, uuid5
@@ -49,35 +50,26 @@ from rewinddb.reql.feeds.cursor import FeedCursor
 QUERY_ID_NAMESPACE: Final = UUID("0d9b0b60-6a0e-4a3f-8a8e-2f9f6c0f5f5c")  # namespace of the ids of forwarded queries
 
 
+@dataclass(eq=False, repr=False)
 class ServedQueries:
     """The receiving side of a `Forwarder`, which describes the arguments.
 
     With `is_relay`, `local` is the server's own forwarder, which keeps the order of a reader's queries itself.
     """
 
-    def __init__(
-        self,
-        local: Evaluator,
-        channel: MemberChannel,
-        pool: FiberPool,
-        catalog: Catalog,
-        order: ConnectionOrder,
-        *,
-        is_relay: bool,
-        seconds: MonotonicClock,
-        feed_order: FeedOrder | None,
-        raft_term: Callable[[], int],
-    ) -> None:
-        self._local = local
-        self._channel = channel
-        self._pool = pool
-        self._catalog = catalog
-        self._order = order
-        self._is_relay = is_relay
-        self._seconds = seconds
-        self._feed_order = feed_order
-        self._raft_term = raft_term
-        self._queues = order.queues
+    local: Evaluator
+    channel: MemberChannel
+    pool: FiberPool
+    catalog: Catalog
+    order: ConnectionOrder
+    _: KW_ONLY
+    is_relay: bool
+    seconds: MonotonicClock
+    feed_order: FeedOrder | None
+    raft_term: Callable[[], int]
+
+    def __post_init__(self) -> None:
+        self._queues = self.order.queues
         self._serving: dict[tuple[int, int], _ServedQuery] = {}  # by member and number
         self._refused: defaultdict[int, RefusedChains] = defaultdict(RefusedChains)
         self._unsent: set[_UnsentResponse] = set()
@@ -102,7 +94,7 @@ class ServedQueries:
             user,
             (host, port),
             -member,
-            self._pool,
+            self.pool,
             returns_empty_batches=bool(flags & RETURNS_EMPTY),
             noreply=bool(flags & NOREPLY),
             accepts_deferred=True,
@@ -135,15 +127,15 @@ class ServedQueries:
     def answer(self, member: int, reply: tuple[Any, ...]) -> None:
         """Sends a response, and retries in the background if the link does not accept it."""
         payload = msgspec.msgpack.encode(reply)
-        if len(payload) > self._channel.max_bytes:
+        if len(payload) > self.channel.max_bytes:
             error = ReqlResourceLimitError(
-                f"The response has {len(payload)} bytes; servers can forward at most {self._channel.max_bytes}."
+                f"The response has {len(payload)} bytes; servers can forward at most {self.channel.max_bytes}."
             )
             payload = msgspec.msgpack.encode((ERROR, reply[1], *encode_error(error)))
-        if not self._channel.send(member, payload):
+        if not self.channel.send(member, payload):
             unsent = _UnsentResponse(self, member, reply[1], payload)
             self._unsent.add(unsent)
-            self._pool.run(_UnsentResponse.send, unsent, _UnsentResponse.sent)
+            self.pool.run(_UnsentResponse.send, unsent, _UnsentResponse.sent)
 
     def reconcile(self, member: int, open_numbers: set[int]) -> None:
         """Messages arrive in order: every listed query was started here, and a response already sent comes first."""
@@ -172,7 +164,7 @@ class ServedQueries:
         """See `Clients.kill`."""
         for served in list(self._serving.values()):
             if served.query_id == query_id:
-                if served.fiber is None or served.fiber is not self._pool.current:
+                if served.fiber is None or served.fiber is not self.pool.current:
                     served.kill(KILLED)
                 return True
         return False
@@ -190,7 +182,7 @@ class ServedQueries:
             served.abort_feed()
 
     def _is_valid(self, login: Login) -> bool:
-        return login.matches(USERS.get(self._catalog, login.user))
+        return login.matches(USERS.get(self.catalog, login.user))
 
 
 class _ServedQuery(QueryEntryPoint):
@@ -199,7 +191,7 @@ class _ServedQuery(QueryEntryPoint):
     chain: tuple[int, int] | None = None  # as in START
 
     def __init__(self, owner: ServedQueries, member: int, number: int, body: bytes, context: QueryContext) -> None:
-        super().__init__(owner._local, owner._pool)
+        super().__init__(owner.local, owner.pool)
         self._owner = owner
         self._member = member
         self._number = number
@@ -209,8 +201,8 @@ class _ServedQuery(QueryEntryPoint):
         self._cursor: Cursor | None = None
         self._is_stopped = False
         self._kill_error: ReqlError | None = None  # set when the query is killed
-        self._changed_index = 0 if owner._feed_order is None else owner._feed_order.changed_index(member)
-        self._start_s = owner._seconds()
+        self._changed_index = 0 if owner.feed_order is None else owner.feed_order.changed_index(member)
+        self._start_s = owner.seconds()
         self.fiber: Any = None  # set by the pool while it runs
 
     @cached_property
@@ -224,14 +216,14 @@ class _ServedQuery(QueryEntryPoint):
     def as_running_query(self) -> RunningQuery:
         """The query as a row of the table `jobs`."""
         context = self._context
-        elapsed_s = self._owner._seconds() - self._start_s
+        elapsed_s = self._owner.seconds() - self._start_s
         return RunningQuery(self.query_id, context.connection_id, context.user, context.address, elapsed_s, self._body)
 
     def kill(self, message: str) -> None:
         """Cancels the query. The driver receives the message in its pending or next response."""
         self._kill_error = ReqlOpIndeterminateError(message)
         if self.fiber is not None:
-            self._owner._pool.interrupt(self, message)
+            self._owner.pool.interrupt(self, message)
         elif self._cursor is not None:
             cursor, self._cursor = self._cursor, None
             cursor.close()
@@ -245,15 +237,15 @@ class _ServedQuery(QueryEntryPoint):
         if not context.needs_fiber:
             if self._pool.is_short_of_memory:
                 self._wait_for_memory(context)
-            return owner._local.start(body, context)
+            return owner.local.start(body, context)
         refused, chain = owner._refused[self._member], self.chain
-        place = None if owner._is_relay else owner._order.enter(context)
+        place = None if owner.is_relay else owner.order.enter(context)
         try:
             if place is not None:
                 place.wait() if place.classify(body) else place.leave()
-            if chain is not None and not (refused.admits(chain[0], self._number) and chain[1] == owner._raft_term()):
+            if chain is not None and not (refused.admits(chain[0], self._number) and chain[1] == owner.raft_term()):
                 raise NotLeader("an earlier write was refused, or the leader has changed")
-            return owner._local.start(body, context)
+            return owner.local.start(body, context)
         except NotLeader:
             if chain is not None:
                 refused.add(chain[0])
@@ -277,14 +269,14 @@ class _ServedQuery(QueryEntryPoint):
 
     def continue_stream(self) -> None:
         if self._cursor is not None and self.fiber is None:
-            self._owner._pool.run(_ServedQuery._next_batch, self, _ServedQuery.finished)
+            self._owner.pool.run(_ServedQuery._next_batch, self, _ServedQuery.finished)
         elif self.fiber is None:
             self.finished(None, None)  # killed meanwhile
 
     def stop(self) -> None:
         self._is_stopped = True
         if self.fiber is not None:
-            self._owner._pool.interrupt(self, "The client stopped the query.")
+            self._owner.pool.interrupt(self, "The client stopped the query.")
         else:
             self._end()
 
@@ -306,7 +298,7 @@ class _ServedQuery(QueryEntryPoint):
             answer = as_atom(answer)
             is_open = answer.cursor is not None
             reply = (ANSWER, self._number, answer.kind, answer.items, answer.notes, answer.profile, is_open, *reads)
-        order = self._owner._feed_order
+        order = self._owner.feed_order
         if order is not None and (log_index := order.changed_index(self._member)) > self._changed_index:
             reply = (AFTER, self._number, log_index, reply)
         self._owner.answer(self._member, reply)
@@ -338,8 +330,8 @@ class _UnsentResponse:
         """Retries until the link accepts the response or breaks."""
         owner = self._owner
         while self in owner._unsent:
-            owner._pool.sleep(RETRY_INTERVAL_S)
-            if self in owner._unsent and owner._channel.send(self.member, self._payload):
+            owner.pool.sleep(RETRY_INTERVAL_S)
+            if self in owner._unsent and owner.channel.send(self.member, self._payload):
                 return
 
     def sent(self, _result: None, error: BaseException | None) -> None:

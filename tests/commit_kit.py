@@ -41,7 +41,7 @@ def commit_later(data, effects, query=None):
 def intercept_commits(data, wrapper):
     """Calls `wrapper(effects, query, submit)` for each admitted write. `submit()` proposes it and returns its wait."""
     gate, submit = data._gate, data._submit
-    gate._submit = lambda effects, durability, query, new, is_last: wrapper(
+    gate.submit = lambda effects, durability, query, new, is_last: wrapper(
         effects, query, lambda: submit(effects, durability, query, new, is_last)
     )
 

@@ -19,6 +19,7 @@ their clients have nothing else in flight.
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from contextlib import AbstractContextManager, closing, nullcontext
+from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol, cast
 
 from rewinddb.model.catalog import Catalog
@@ -114,6 +115,7 @@ class _Evaluation(NamedTuple):
     is_busy: IsBusy
 
 
+@dataclass(eq=False, repr=False)
 class FeedHub:
     """The registry of all open feeds.
 
@@ -127,27 +129,20 @@ class FeedHub:
         progress: Returns the last log entry that the state machine has applied, and the last that it has begun.
     """
 
-    def __init__(
-        self,
-        watch: Callable[[int], None],
-        unwatch: Callable[[int], None],
-        soon: Callable[[Callable[[], None]], Any],
-        later: Callable[[float, Callable[[], None]], Any] | None = None,
-        seconds: MonotonicClock = lambda: MonotonicSeconds(0.0),
-        is_shared: Callable[[int], bool] = lambda log_index: False,
-        progress: Callable[[], tuple[int, int]] = lambda: (0, 0),
-    ) -> None:
-        self._watch = watch
-        self._unwatch = unwatch
-        self._soon = soon
-        self._later = later
-        self._seconds = seconds
-        self._progress = progress
+    watch: Callable[[int], None]
+    unwatch: Callable[[int], None]
+    soon: Callable[[Callable[[], None]], Any]
+    later: Callable[[float, Callable[[], None]], Any] | None = None
+    seconds: MonotonicClock = lambda: MonotonicSeconds(0.0)
+    is_shared: Callable[[int], bool] = lambda log_index: False
+    progress: Callable[[], tuple[int, int]] = lambda: (0, 0)
+
+    def __post_init__(self) -> None:
         self._tables: dict[int, _TableChannels] = {}
-        self.is_shared = is_shared
         self.live: LiveRegistry | None = None  # a reader process has none
         self.stretches = StretchList(Catalog(), "")  # replaced once the server has opened its catalog
-        self.streams = StreamRegistry(lambda: progress()[0], later, seconds)
+        progress = self.progress
+        self.streams = StreamRegistry(lambda: progress()[0], self.later, self.seconds)
         self.write_batch: AbstractContextManager[None] = nullcontext()  # may hold back responses until it ends
         self._polled = FeedChannel()
         self.open_count = 0  # of subscriptions
@@ -173,12 +168,12 @@ class FeedHub:
     @property
     def applied_index(self) -> int:
         """The log entry up to which reads see all writes, and feeds have all changes."""
-        return self._progress()[0]
+        return self.progress()[0]
 
     @property
     def is_applying(self) -> bool:
         """Whether later entries than `applied_index` are partly applied."""
-        applied, begun = self._progress()
+        applied, begun = self.progress()
         return applied < begun
 
     def subscribe_from_applied(
@@ -188,7 +183,7 @@ class FeedHub:
 
         Entries that are partly applied have not recorded the changes of an unwatched table, so it waits for them.
         """
-        applied, begun = self._progress()
+        applied, begun = self.progress()
         if applied >= begun:
             return self.subscribe(table_id, limit, selector)
         with closing(self.subscribe(table_id, limit, NO_ROW)) as watch:
@@ -203,7 +198,7 @@ class FeedHub:
         table = self._tables.get(table_id)
         if table is None:
             self._tables[table_id] = table = _TableChannels()
-            self._watch(table_id)
+            self.watch(table_id)
         channel = table.channel(selector)
         feed = Subscription(self, channel, limit, table_id, selector)
         channel.enter(feed)
@@ -243,12 +238,12 @@ class FeedHub:
         table.remove(feed.selector)
         if table.is_empty:
             del self._tables[feed.table_id]
-            self._unwatch(feed.table_id)
+            self.unwatch(feed.table_id)
 
     @property
     def is_pausing(self) -> bool:
         """Whether readers with changes must wait for the next round."""
-        return self._later is not None and (self._is_round_due or self._seconds() < self._next_round_s)
+        return self.later is not None and (self._is_round_due or self.seconds() < self._next_round_s)
 
     def wake_waiting(self, channel: FeedChannel) -> None:
         """Schedules a channel's waiting readers for the next round."""
@@ -264,27 +259,27 @@ class FeedHub:
             feed.is_heartbeat_due, feed.heartbeat = True, None
             self.wake_one(feed)
 
-        assert self._later is not None
+        assert self.later is not None
         if feed.heartbeat is not None:
             feed.heartbeat.cancel()
         feed.is_heartbeat_due = False
-        feed.heartbeat = None if feed.closed else self._later(delay_s, make_due)
+        feed.heartbeat = None if feed.closed else self.later(delay_s, make_due)
 
     def condense(self, feed: Subscription) -> None:
         """Passes a feed's queue through its backlog, in time slices between the application of entries."""
         if not self._condensing:
-            self._soon(self._condense)
+            self.soon(self._condense)
         self._condensing[feed] = None
 
     def _condense(self) -> None:
-        feeds, until_s = self._condensing, self._seconds() + CONDENSE_S
-        while feeds and self._seconds() < until_s:
+        feeds, until_s = self._condensing, self.seconds() + CONDENSE_S
+        while feeds and self.seconds() < until_s:
             feed = next(iter(feeds))
             del feeds[feed]
             if feed.condense_step():
                 feeds[feed] = None
         if feeds:
-            self._soon(self._condense)
+            self.soon(self._condense)
 
     @property
     def table_ids(self) -> Iterable[int]:
@@ -334,7 +329,7 @@ class FeedHub:
                     is_awaited |= self._publish(channel, routed)
         if self._pause is not None and not self._is_check_scheduled:
             self._is_check_scheduled = True
-            self._soon(self._end_pause_if_writers_wait)
+            self.soon(self._end_pause_if_writers_wait)
         if is_awaited:
             self._undelivered[log_index] = []
 
@@ -386,7 +381,7 @@ class FeedHub:
         if channel.half_full_watchers:
             for feed in list(channel.half_full_watchers):
                 if feed.queued_count * 2 > feed.limit and feed.on_half_full is not None:
-                    self._soon(feed.on_half_full)
+                    self.soon(feed.on_half_full)
                     feed.watch_half_full(None)
         self.wake_waiting(channel)
         return bool(channel.waiting)
@@ -402,12 +397,12 @@ class FeedHub:
         if self._is_round_due:
             return
         self._is_round_due = True
-        pause_s = self._next_round_s - self._seconds()
-        if pause_s > 0 and self._later is not None:
+        pause_s = self._next_round_s - self.seconds()
+        if pause_s > 0 and self.later is not None:
             pause = self._pause = object()
-            self._later(pause_s, lambda: self._end_pause(pause))
+            self.later(pause_s, lambda: self._end_pause(pause))
         else:
-            self._soon(self._round)
+            self.soon(self._round)
 
     def _end_pause(self, pause: object | None) -> None:
         if pause is not None and self._pause is pause:
@@ -432,13 +427,13 @@ class FeedHub:
                 channel.waiting.clear()
             self._scheduled.clear()
             self._round_up_to = self._newest_index
-        until_s = self._seconds() + ROUND_S
+        until_s = self.seconds() + ROUND_S
         try:
             if self._evaluations:
                 self._end_evaluations()
             while woken:
                 self._wake_batch()
-                if self._seconds() >= until_s:
+                if self.seconds() >= until_s:
                     break
         finally:
             self._end_round()
@@ -480,11 +475,11 @@ class FeedHub:
 
     def _end_round(self) -> None:
         if self._woken or self._evaluations:
-            self._soon(self._round)
+            self.soon(self._round)
             return
         pause_s = min(MAX_PAUSE_S, self._round_count * PAUSE_PER_READER_S)
         self._round_count = self._evaluation_slices = 0
-        self._next_round_s = self._seconds() + pause_s
+        self._next_round_s = self.seconds() + pause_s
         self._is_round_due = self._has_begun = False
         if self._scheduled:
             self._schedule_round()
@@ -508,7 +503,7 @@ class FeedHub:
         """Acknowledges the writes once all busy readers have sent their changes."""
         busy_readers = [is_busy for is_busy in busy_readers if is_busy()]
         if busy_readers:
-            self._soon(lambda: self._acknowledge_writes(acknowledgements, busy_readers))
+            self.soon(lambda: self._acknowledge_writes(acknowledgements, busy_readers))
             return
         for acknowledge in acknowledgements:
             acknowledge()

@@ -19,6 +19,7 @@ Runs on the reactor thread.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import KW_ONLY, dataclass
 from typing import Protocol
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
@@ -58,33 +59,25 @@ def refuse_row_effects(effects: Iterable[Effect]) -> None:
         raise AssertionError("rows must be written through the commit gate")
 
 
+@dataclass(eq=False, repr=False)
 class CommitGate:
     """Admits the row writes of one server."""
 
-    def __init__(
-        self,
-        leader: Leader,
-        rows: LiveRows,
-        pending: PendingWrites,
-        fibers: FiberWaiter,
-        transactions: Transactions,
-        constraints: EnforcedConstraints,
-        *,
-        destructive: DestructiveQueries,
-        submit: Submit,
-        submit_alone: SubmitAlone,
-    ) -> None:
-        self._leader = leader
-        self._catalog = rows.catalog
-        self._pending = pending
-        self._fibers = fibers
-        self._transactions = transactions
-        self._reserved = transactions.reserved_tables
-        self._constraints = constraints
-        self._is_unconstrained = constraints.options.isdisjoint
-        self._destructive = destructive
-        self._submit = submit
-        self._submit_alone = submit_alone
+    leader: Leader
+    rows: LiveRows
+    pending: PendingWrites
+    fibers: FiberWaiter
+    transactions: Transactions
+    constraints: EnforcedConstraints
+    _: KW_ONLY
+    destructive: DestructiveQueries
+    submit: Submit
+    submit_alone: SubmitAlone
+
+    def __post_init__(self) -> None:
+        self._catalog = self.rows.catalog
+        self._reserved = self.transactions.reserved_tables
+        self._is_unconstrained = self.constraints.options.isdisjoint
         self._open: GatedBatch | None = None  # the only batch whose checks still hold
 
     def writing(
@@ -98,10 +91,10 @@ class CommitGate:
         return batch
 
     def _wait(self, table_id: int, prepare: Callable[[], object] | None) -> None:
-        self._constraints.wait_until_ready(table_id)
+        self.constraints.wait_until_ready(table_id)
         while True:
             if table_id in self._reserved:
-                self._transactions.wait_until_writable(table_id)
+                self.transactions.wait_until_writable(table_id)
             if prepare is None:
                 return
             prepare()  # it may yield, as for a read from disk, and an atomic query may reserve the table meanwhile
@@ -110,16 +103,16 @@ class CommitGate:
 
     def previewing(self, table_id: int) -> PreviewBatch:
         """Returns a batch for a dry run. Raises what `writing` would."""
-        self._constraints.wait_until_ready(table_id)
+        self.constraints.wait_until_ready(table_id)
         return PreviewBatch(table_id, self._row_check(table_id))
 
     def _row_check(self, table_id: int) -> RowCheck | None:
         table = self._catalog.tables.get(table_id)
-        if table is None or table_id in self._pending.dropped:
+        if table is None or table_id in self.pending.dropped:
             raise TableDropped(TABLE_DROPPED)
-        if self._is_unconstrained(table.options) and table_id not in self._leader.leadership.schema_candidates:
+        if self._is_unconstrained(table.options) and table_id not in self.leader.leadership.schema_candidates:
             return None
-        return self._constraints.row_check(table_id)
+        return self.constraints.row_check(table_id)
 
     def write_row(
         self,
@@ -136,7 +129,7 @@ class CommitGate:
             check = self._row_check(table_id)
         except ReqlOpFailedError:
             raise WriteDeclined from None
-        if self._pending.catalog.tables[table_id].write_hook is not None:
+        if self.pending.catalog.tables[table_id].write_hook is not None:
             raise WriteDeclined
         if table_id in self._reserved or (check is not None and check.claim(key, old, new) is not None):
             raise WriteDeclined
@@ -145,9 +138,9 @@ class CommitGate:
         # `get(key).delete()` as a whole query is never destructive, and need not be counted. Inside a `for_each`, the
         # same write may be one of a million.
         if is_last:
-            return self._submit([effect], durability, query, 1 if old is None else 0, is_last)
+            return self.submit([effect], durability, query, 1 if old is None else 0, is_last)
         if applied := self._submit_counted([effect], durability, query, 1 if old is None else 0, is_last=False):
-            self._fibers.wait_for(applied)
+            self.fibers.wait_for(applied)
         return None
 
     def admit_deletions(self, plan: Callable[[], list[Effect]]) -> list[Effect]:
@@ -159,9 +152,9 @@ class CommitGate:
             tables = written_tables(effects)
             if has_waited or tables.isdisjoint(self._reserved):
                 break
-            self._transactions.wait_until_writable(min(tables & self._reserved))
+            self.transactions.wait_until_writable(min(tables & self._reserved))
             has_waited = True
-        if any(table_id not in self._catalog.tables or table_id in self._pending.dropped for table_id in tables):
+        if any(table_id not in self._catalog.tables or table_id in self.pending.dropped for table_id in tables):
             raise TableDropped(TABLE_DROPPED)
         self._open = None
         return effects
@@ -179,10 +172,10 @@ class CommitGate:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
         # Counting needs the table's size before the write, and recording needs the query's ID, which is its log index.
         # A hard write of one row shares its entry, and the log returns its place only to a query that may write more.
-        if not self._destructive.count_rows(query, effects, new):
-            return self._submit(effects, durability, query, new, is_last)
-        applied = self._submit(effects, durability, query, new, is_last and durability != "hard")
-        self._destructive.record(query, is_last=is_last)
+        if not self.destructive.count_rows(query, effects, new):
+            return self.submit(effects, durability, query, new, is_last)
+        applied = self.submit(effects, durability, query, new, is_last and durability != "hard")
+        self.destructive.record(query, is_last=is_last)
         return applied
 
     def _close(self, batch: GatedBatch) -> None:
@@ -193,7 +186,7 @@ class CommitGate:
     def _with_job(self, effects: list[Effect], job: JobEffects | None) -> list[Effect]:
         if job is None:
             return effects
-        documents = job(self._pending.catalog)
+        documents = job(self.pending.catalog)
         refuse_row_effects(documents)
         return [*effects, *documents]
 
@@ -204,7 +197,7 @@ class GatedBatch(RowBatch):
     __slots__ = ("_gate", "_query", "_unpacked")
 
     def __init__(self, gate: CommitGate, table_id: int, check: RowCheck | None, query: WritingQuery | None) -> None:
-        super().__init__(table_id, check, gate._pending.catalog.tables[table_id].write_hook)
+        super().__init__(table_id, check, gate.pending.catalog.tables[table_id].write_hook)
         self._gate = gate
         self._query = query
         self._unpacked: list[Effect] | None = None
@@ -236,7 +229,7 @@ class GatedBatch(RowBatch):
         gate._close(self)
         effects = gate._with_job(self.effects, job)
         if effects and (applied := gate._submit_counted(effects, durability, self._query, self.new, is_last=False)):
-            gate._fibers.wait_for(applied)
+            gate.fibers.wait_for(applied)
 
     def promise(self, durability: str) -> Subscribe | None:
         gate = self._gate
@@ -248,8 +241,8 @@ class GatedBatch(RowBatch):
         """Starts a hard commit. Returns a function that waits for it and raises any error."""
         gate, outcome = self._gate, _CommitOutcome()
         gate._close(self)
-        gate._submit_alone(self.effects, self._query, self._unpacked)(outcome.done)
-        return lambda: gate._fibers.wait_for(outcome.when_done)
+        gate.submit_alone(self.effects, self._query, self._unpacked)(outcome.done)
+        return lambda: gate.fibers.wait_for(outcome.when_done)
 
 
 class PreviewBatch(RowBatch):

@@ -11,6 +11,7 @@ half of it, so that a table can always be dropped (`dropped_space`).
 import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Final, Protocol, cast
 
@@ -86,6 +87,7 @@ class RetryOnFullDisk:
         self.is_waiting = False
 
 
+@dataclass(eq=False, repr=False)
 class DiskSpaceMonitor:
     """The disk space monitor. After `begin`, `tick` must be called every second.
 
@@ -101,43 +103,31 @@ class DiskSpaceMonitor:
         full_quorum: Returns the names of the members with a full disk, if no write can be committed without one.
     """
 
-    def __init__(
-        self,
-        directory: DataDirectory,
-        store: LogStore,
-        machine: Machine,
-        history: RetainedHistory,
-        on_fatal: Callable[[Exception], None],
-        disk: Disk,
-        allowance: Callable[[Path], Space] = measure,
-        disk_name: str = DISK_NAME,
-        required_bytes: Callable[[], int] = lambda: 0,
-        soon: Callable[[Callable[[], None]], object] = lambda call: call(),
-        *,
-        later: Callable[[float, Callable[[], None]], object],
-    ) -> None:
+    directory: DataDirectory
+    store: LogStore
+    rows: Machine
+    history: RetainedHistory
+    on_fatal: Callable[[Exception], None]
+    disk: Disk
+    allowance: Callable[[Path], Space] = measure
+    disk_name: str = DISK_NAME
+    required_bytes: Callable[[], int] = lambda: 0
+    soon: Callable[[Callable[[], None]], object] = lambda call: call()
+    _: KW_ONLY
+    later: Callable[[float, Callable[[], None]], object]
+
+    def __post_init__(self) -> None:
         self.on_change: Callable[[], object] = lambda: None
         self.full_quorum: Callable[[], Sequence[str]] = lambda: ()
         self.required_by_drop: Callable[[], int] = lambda: 0
-        self._rows = machine
-        self._soon = soon
-        self._later = later
         self._is_scheduled = self._is_watching = False
-        self._data_directory = directory
-        self._path = directory.path
-        self._store = store
-        self._history = history
-        self._on_fatal = on_fatal
-        self.machine = RetryOnFullDisk(machine)
-        self._disk = disk
-        self._allowance = allowance
-        self._disk_name = disk_name
-        self._required_bytes = required_bytes
+        self._path = self.directory.path
+        self.machine = RetryOnFullDisk(self.rows)
         self._is_making_room = False
         self._node: Node
         self._admission: WriteAdmission
         self._shortage = ""  # describes the last one
-        self._space = allowance(directory.path)
+        self._space = self.allowance(self.directory.path)
         self.is_short = False
         self.is_tight = False
         self._rolled_index = 0  # the first of the last segment that was ended early
@@ -148,7 +138,7 @@ class DiskSpaceMonitor:
         """Call once the server is up. From then on, writes wait for space instead of failing fatally."""
         self._node, self._admission = node, admission
         self.machine.is_retry_enabled = True
-        self._store.wait_for_space(lambda: self.machine.is_waiting)
+        self.store.wait_for_space(lambda: self.machine.is_waiting)
         self.tick()
 
     @property
@@ -159,8 +149,8 @@ class DiskSpaceMonitor:
         """How many bytes of log may be retained for archiving, lagging members and reads of past states."""
         if self._is_making_room:
             return 0
-        space = self._allowance(self._path)  # the last tick's value may be hundreds of megabytes too high
-        return space.plus(self._disk.scratch_bytes).log_bytes(self._log_bytes())
+        space = self.allowance(self._path)  # the last tick's value may be hundreds of megabytes too high
+        return space.plus(self.disk.scratch_bytes).log_bytes(self._log_bytes())
 
     def tick(self) -> None:
         """Checks that the data directory exists and how much space is free, and reacts to a shortage."""
@@ -169,7 +159,7 @@ class DiskSpaceMonitor:
         self._failures = self.machine.failures
         self._engine.governor.on_growth = self.measure_soon
         self._engine.governor.fit_compactions()
-        usage = self._disk.usage
+        usage = self.disk.usage
         usage.storage_bytes, usage.log_bytes = self._engine.file_bytes, self._log_bytes()
         self._measure()
         self._tight_ticks = self._tight_ticks + 1 if self.is_tight else 0
@@ -179,11 +169,11 @@ class DiskSpaceMonitor:
         """Has no effect before `begin`."""
         if self.machine.is_retry_enabled and not self._is_scheduled:
             self._is_scheduled = True
-            self._soon(self._measure)
+            self.soon(self._measure)
 
     @property
     def _engine(self) -> RocksEngine:
-        return cast(RocksEngine, self._rows.engine)
+        return cast(RocksEngine, self.rows.engine)
 
     def _watch_compactions(self) -> None:
         """Checks the room again before compactions could have used it up, if that may be before the next tick.
@@ -195,7 +185,7 @@ class DiskSpaceMonitor:
             lasts_s = self._engine.governor.room_bytes() / COMPACTED_BYTES_PER_S
             if lasts_s < 1:
                 self._is_watching = True
-                self._later(max(MIN_WATCH_S, lasts_s), self._check_compactions)
+                self.later(max(MIN_WATCH_S, lasts_s), self._check_compactions)
 
     def _check_compactions(self) -> None:
         self._is_watching = False
@@ -208,26 +198,26 @@ class DiskSpaceMonitor:
         self._is_scheduled = False
         self._watch_compactions()
         try:
-            self._data_directory.check()
+            self.directory.check()
         except FolderGone as error:
-            self._on_fatal(error)
+            self.on_fatal(error)
             return
-        self._space = self._allowance(self._path)
+        self._space = self.allowance(self._path)
         flusher = self._node.flusher
         usable_bytes = self.free_bytes + self._log_bytes()
         flusher.policy.every_bytes = max(MIN_FLUSH_BYTES, min(DEFAULT_FLUSH_BYTES, usable_bytes // FLUSH_DIVISOR))
         levels = self._space.levels
-        left_bytes = max(0, self.free_bytes - self._store.queued_bytes - self._engine.governor.memtable_bytes)
-        is_waiting = self._store.is_out_of_space or self.machine.is_waiting
+        left_bytes = max(0, self.free_bytes - self.store.queued_bytes - self._engine.governor.memtable_bytes)
+        is_waiting = self.store.is_out_of_space or self.machine.is_waiting
         if is_waiting and not self._node.is_leader:
-            self._node.fail_reads(f"{self._disk_name} is full.")
+            self._node.fail_reads(f"{self.disk_name} is full.")
         was_short = self.is_short
         self.is_short = is_waiting or left_bytes < (levels.margin if was_short else levels.reserve)
         self.is_tight = self.is_short
         self._end_long_segment(max(MIN_SEGMENT_BYTES, usable_bytes // SEGMENT_DIVISOR))
         if self.is_short and not was_short and self._is_about_to_recover(left_bytes):
             self.is_short = False
-            self._store.drop_spares()
+            self.store.drop_spares()
             flusher.release()
             flusher.flush_early(self._node.applied_index)
         self._make_room()
@@ -246,38 +236,38 @@ class DiskSpaceMonitor:
 
     def _end_long_segment(self, max_bytes: int) -> None:
         """Otherwise the limit on the log could release a segment as soon as it ends, before a vault has all of it."""
-        for segment in self._store.segments[-1:]:
+        for segment in self.store.segments[-1:]:
             if segment.end > max_bytes and segment.first_index != self._rolled_index and not self.is_short:
                 self._rolled_index = segment.first_index
-                self._store.roll()
+                self.store.roll()
 
     def _make_room(self) -> None:
         """Gives up history and log for a snapshot or a drop that does not fit, but only if it fits without them."""
-        required = max(0 if self._node.is_leader else self._required_bytes(), self.required_by_drop())
+        required = max(0 if self._node.is_leader else self.required_bytes(), self.required_by_drop())
         missing, was_making_room = required - self.free_bytes, self._is_making_room
         self._is_making_room = missing > 0 and missing <= self._expendable_bytes()
         if self._is_making_room:
-            self._history.reclaim(missing)
+            self.history.reclaim(missing)
             if not was_making_room:
-                self._store.drop_spares()
+                self.store.drop_spares()
                 self._node.flusher.flush_early(self._node.applied_index)
 
     def _expendable_bytes(self) -> int:
-        total = self._history.size_bytes + sum(segment.end for segment in self._store.segments[:-1])
-        for path in self._store.directory.iterdir():
+        total = self.history.size_bytes + sum(segment.end for segment in self.store.segments[:-1])
+        for path in self.store.directory.iterdir():
             with suppress(FileNotFoundError):
                 total += path.stat().st_size if is_spare(path.name) else 0
         return total
 
     def _is_about_to_recover(self, left_bytes: int) -> bool:
         """Whether space is being freed. Meanwhile writes use the reserve or wait; none is refused."""
-        levels, scratch_bytes = self._space.levels, self._disk.scratch_bytes
-        if self.free_bytes >= levels.reserve and self._history.has_just_freed_space:
+        levels, scratch_bytes = self._space.levels, self.disk.scratch_bytes
+        if self.free_bytes >= levels.reserve and self.history.has_just_freed_space:
             return True  # the log or the engine has not retried yet
         if scratch_bytes and left_bytes + scratch_bytes >= levels.margin and self._tight_ticks < SCRATCH_TICKS:
             return True
         # With more than that free, a quota is exhausted, and nothing tells by how much.
-        return self._history.reclaim(levels.history - left_bytes if left_bytes < levels.history else None)
+        return self.history.reclaim(levels.history - left_bytes if left_bytes < levels.history else None)
 
     def _check_engine(self) -> None:
         """Stops the server if the storage engine stays stalled despite free space. A restart fixes that."""
@@ -285,7 +275,7 @@ class DiskSpaceMonitor:
         is_stalled = is_stalled and not lacks_inodes(self._path)
         self._stalled_ticks = self._stalled_ticks + 1 if is_stalled else 0
         if self._stalled_ticks == MAX_STALL_TICKS:
-            self._on_fatal(
+            self.on_fatal(
                 DiskFull(
                     f"The storage engine in {self._path} found the disk full, and has not written since, although "
                     f"{format_size(self.free_bytes)} are free.",
@@ -299,29 +289,29 @@ class DiskSpaceMonitor:
             info = {"free_bytes": self.free_bytes, "folder": str(self._path)}
             yield Issue.critical("disk_full", str(self._path), self._shortage, info)
         else:
-            yield from self._disk.issues(self._store.is_out_of_space)
+            yield from self.disk.issues(self.store.is_out_of_space)
 
     def _handle_shortage(self, shortage: Shortage, was_short: bool) -> None:
-        state = f"{self._disk_name} is full ({format_size(self.free_bytes)} are free)"
+        state = f"{self.disk_name} is full ({format_size(self.free_bytes)} are free)"
         text = _describe_shortage(state, shortage)
         if lacks_inodes(self._path):
             text = (
-                f"{self._disk_name} has no free inodes, although {format_size(self.free_bytes)} are free: "
+                f"{self.disk_name} has no free inodes, although {format_size(self.free_bytes)} are free: "
                 f"{shortage.value}. Delete files on it that do not belong to the server; `df -i` shows the inodes."
             )
         self._shortage = f"{text} The data directory is {self._path}."
         self._admission.set_shortage(self._shortage, shortage)
         if not was_short:
             log.error("%s", self._shortage)
-            self._store.drop_spares()
-        if not self._store.is_out_of_space or not self._has_margin:
+            self.store.drop_spares()
+        if not self.store.is_out_of_space or not self._has_margin:
             self._node.flusher.flush_early(self._node.applied_index)  # RocksDB cannot resume after exceeding a quota
         if shortage is Shortage.REFUSES_ALL and not self._is_engine_resuming():  # or writes would wait indefinitely
             self._node.fail_waiters(self._node.core.raft_term, self._shortage)
 
     def _is_engine_resuming(self) -> bool:
         """Whether the waiting writes have only met the error of an earlier flush, and the space is back."""
-        has_space = not self._store.is_out_of_space and self._has_margin
+        has_space = not self.store.is_out_of_space and self._has_margin
         return has_space and self._stalled_ticks < RESUME_TICKS and not lacks_inodes(self._path)
 
     @property
@@ -329,7 +319,7 @@ class DiskSpaceMonitor:
         return self.free_bytes >= self._space.levels.margin
 
     def _log_bytes(self) -> int:
-        return sum(segment.end for segment in self._store.segments)
+        return sum(segment.end for segment in self.store.segments)
 
 
 def _describe_shortage(state: str, shortage: Shortage = Shortage.REFUSES_GROWTH) -> str:

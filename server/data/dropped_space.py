@@ -9,6 +9,7 @@ the error of a compaction that has met a full disk, after which RocksDB cancels 
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from math import inf, isinf
 from typing import Any, Final, cast
@@ -33,6 +34,7 @@ RECENT_S: Final = 30.0  # another member may have ended its shortage before this
 MIN_ROWS: Final = 100  # a smaller table is worth a compaction only if it begins or ends a file
 
 
+@dataclass(eq=False, repr=False)
 class DroppedSpaceCollector:
     """Call `tick` every second.
 
@@ -47,26 +49,17 @@ class DroppedSpaceCollector:
         required_bytes: The free space for which a compaction is waiting to end a shortage, or 0.
     """
 
-    def __init__(
-        self,
-        machine: Machine,
-        seconds: MonotonicClock,
-        in_thread: Callable[[Callable[[], None]], Deferred[Any]],
-        disk: Disk,
-        is_short: Callable[[], bool] = lambda: False,
-        free_bytes: Callable[[], float] = lambda: inf,
-        reopen_without: Callable[[Ranges], Awaitable[None]] | None = None,
-        is_cluster_short: Callable[[], bool] = lambda: False,
-    ) -> None:
-        self._machine = machine
-        self._seconds = seconds
-        self._in_thread = in_thread
-        self._disk = disk
-        self._is_short = is_short
-        self._is_cluster_short = is_cluster_short
+    machine: Machine
+    seconds: MonotonicClock
+    in_thread: Callable[[Callable[[], None]], Deferred[Any]]
+    disk: Disk
+    is_short: Callable[[], bool] = lambda: False
+    free_bytes: Callable[[], float] = lambda: inf
+    reopen_without: Callable[[Ranges], Awaitable[None]] | None = None
+    is_cluster_short: Callable[[], bool] = lambda: False
+
+    def __post_init__(self) -> None:
         self._cluster_short_s = -inf
-        self._free_bytes = free_bytes
-        self._reopen_without = reopen_without
         self._engine: RocksEngine | None = None  # the engine whose files were last examined
         self._dead: set[bytes] = set()  # the prefixes that remain to be freed
         self._ends_shortage = False  # the disk has been full meanwhile, so their compaction may use the reserve
@@ -75,42 +68,44 @@ class DroppedSpaceCollector:
         self._is_stuck = False  # the last attempt has freed nothing
         self._due_s: float | None = None
         self._compacted_s = -INTERVAL_S
-        self._freeing = BackgroundTask("freeing the space of dropped tables", log, retry_s=RETRY_S, seconds=seconds)
+        self._freeing = BackgroundTask(
+            "freeing the space of dropped tables", log, retry_s=RETRY_S, seconds=self.seconds
+        )
 
     def tick(self) -> None:
         self._start_if_due()
-        self._disk.is_freeing = self._freeing.is_running or (self._may_free and not self._is_stuck)
+        self.disk.is_freeing = self._freeing.is_running or (self._may_free and not self._is_stuck)
 
     @property
     def _may_free(self) -> bool:
-        engine = cast(RocksEngine, self._machine.engine)
-        return engine.governor.allows_compactions and bool(self._machine.dropped or self._dead)
+        engine = cast(RocksEngine, self.machine.engine)
+        return engine.governor.allows_compactions and bool(self.machine.dropped or self._dead)
 
     def _start_if_due(self) -> None:
-        machine, now_s = self._machine, self._seconds()
+        machine, now_s = self.machine, self.seconds()
         engine = cast(RocksEngine, machine.engine)
-        if self._is_cluster_short():
+        if self.is_cluster_short():
             self._cluster_short_s = now_s
         if self._due_s is None and (machine.dropped or self._dead or engine is not self._engine):
             self._due_s = max(now_s + DELAY_S, self._compacted_s + INTERVAL_S)
-        if self._disk.has_released:  # it is large, and no longer counts against the history's share
-            self._disk.has_released, self._is_stuck = False, False
+        if self.disk.has_released:  # it is large, and no longer counts against the history's share
+            self.disk.has_released, self._is_stuck = False, False
             self._due_s = None if self._due_s is None else now_s
         if self._due_s is None or not self._freeing.is_due or machine.has_partial_entry:
             return
         if not engine.governor.allows_compactions:  # one that met damage would stop all writes
             return
-        if now_s >= self._due_s or self._is_short() or self._disk.is_low:
+        if now_s >= self._due_s or self.is_short() or self.disk.is_low:
             self._due_s = None
             self._find_dead(engine)
             if self._dead:
                 # A full leader refuses writes just before its followers are full too. If they waited for their own
                 # shortage, they would keep the dropped rows until even less room is left to compact them.
-                self._ends_shortage |= self._is_short() or now_s - self._cluster_short_s < RECENT_S
+                self._ends_shortage |= self.is_short() or now_s - self._cluster_short_s < RECENT_S
                 self._freeing.start(self._free, engine)
 
     def _find_dead(self, engine: RocksEngine) -> None:
-        dropped, min_rows = self._machine.dropped, 1 if self._is_short() else MIN_ROWS
+        dropped, min_rows = self.machine.dropped, 1 if self.is_short() else MIN_ROWS
         dead = {prefix for prefix, rows in dropped.items() if rows >= min_rows}
         if dropped or engine is not self._engine:
             # File boundaries also reveal drops from before a restart or a snapshot.
@@ -121,18 +116,18 @@ class DroppedSpaceCollector:
         self._engine, self._dead = engine, (self._dead | dead) - self._live_prefixes()
 
     def _live_prefixes(self) -> set[bytes]:
-        tables = self._machine.catalog.stored_tables
+        tables = self.machine.catalog.stored_tables
         indexes = (index.index_id for table in tables.values() for index in table.indexes.values())
         return {*map(table_prefix, tables), *map(sindex_prefix, indexes)}
 
     def _live_bytes(self, engine: RocksEngine) -> float:
         """Estimates the data that remains, since a file's size does not show how much of it was dropped."""
         rows: dict[bytes, int] = {}
-        for table in self._machine.catalog.stored_tables.values():
+        for table in self.machine.catalog.stored_tables.values():
             if any(index.definition.get("multi") for index in table.indexes.values()):
                 return inf  # the number of its entries is unknown
             prefixes = (table_prefix(table.table_id), *(sindex_prefix(one.index_id) for one in table.indexes.values()))
-            rows |= dict.fromkeys(prefixes, self._machine.store.stored_count(table.table_id))
+            rows |= dict.fromkeys(prefixes, self.machine.store.stored_count(table.table_id))
         return estimate_live_bytes(engine, rows)
 
     async def _free(self, engine: RocksEngine) -> None:
@@ -147,17 +142,17 @@ class DroppedSpaceCollector:
         fits = fits or ROOM_FACTOR * live_bytes <= room
         # What it writes at least, if all dropped data is in its input. Without an estimate, only an attempt shows it.
         least_bytes = 0 if isinf(live_bytes) else int(ESTIMATE_FACTOR * max(0, needed - file_bytes + live_bytes))
-        may_use_reserve = self._ends_shortage and least_bytes < self._free_bytes()
-        if self._reopen_without is not None and (may_be_cancelled or (not fits and files_within(files, ranges))):
-            await self._reopen_without(ranges)
-            self._is_stuck = engine is self._machine.engine
+        may_use_reserve = self._ends_shortage and least_bytes < self.free_bytes()
+        if self.reopen_without is not None and (may_be_cancelled or (not fits and files_within(files, ranges))):
+            await self.reopen_without(ranges)
+            self._is_stuck = engine is self.machine.engine
         elif not fits and not may_use_reserve:
             self.required_bytes = least_bytes if self._ends_shortage else 0
             self._freeing.postpone(RETRY_S)
         else:
-            await self._in_thread(partial(engine.compact, ranges))
-            self._compacted_s = self._seconds()
-            self._has_failed = engine is self._machine.engine and engine.sizes()["background_errors"] > errors
+            await self.in_thread(partial(engine.compact, ranges))
+            self._compacted_s = self.seconds()
+            self._has_failed = engine is self.machine.engine and engine.sizes()["background_errors"] > errors
             self.required_bytes = 0
             if not self._has_failed:
                 self._dead, self._ends_shortage, self._is_stuck = set(), False, False

@@ -83,6 +83,7 @@ class _Run:
         self.deadline_s = inf
 
 
+@dataclass(eq=False, repr=False)
 class Transactions:
     """The atomic queries of one server.
 
@@ -93,34 +94,27 @@ class Transactions:
         commit_checks: Run for every attempt that has writes.
     """
 
-    def __init__(
-        self,
-        leader: Leader,
-        rows: LiveRows,
-        pending: PendingWrites,
-        fibers: FiberWaiter,
-        limits: AtomicLimits,
-        seconds: MonotonicClock,
-    ) -> None:
-        self.limits = limits
+    leader: Leader
+    rows: LiveRows
+    pending: PendingWrites
+    fibers: FiberWaiter
+    limits: AtomicLimits
+    seconds: MonotonicClock
+
+    def __post_init__(self) -> None:
         self.counters = AtomicCounters()
         self.running: dict[Attempt, _Run] = {}
         self.reserved_tables: set[int] = set()
         self.row_reservations = RowReservations()
         self.commit_checks: list[CommitCheck] = []
-        self._leader = leader
-        self._rows = rows
-        self._pending = pending
-        self._fibers = fibers
-        self._seconds = seconds
-        self._entries_of = IndexEntries(rows.catalog).of
-        self._reservation = CatalogLock(fibers)
+        self._entries_of = IndexEntries(self.rows.catalog).of
+        self._reservation = CatalogLock(self.fibers)
         self._holder: _Run | None = None
         self._blocked: list[DoneCallback] = []  # writers that wait for the reservation to end
 
     def run[T](self, execute: Callable[[Data], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)` until its writes can be proposed as one entry. See `Data.run_atomically`."""
-        run = _Run(self._fibers.current)
+        run = _Run(self.fibers.current)
         tables: set[int] = set()
         try:
             for number in range(MAX_ATTEMPTS):
@@ -138,7 +132,7 @@ class Transactions:
                 finally:
                     self._end(attempt)
                 if attempt.reads.has_redefined_table:
-                    self._leader.confirm()  # until the change is applied, every attempt would conflict with it
+                    self.leader.confirm()  # until the change is applied, every attempt would conflict with it
         finally:
             self._release(run)
         self.counters.aborts += 1
@@ -148,15 +142,15 @@ class Transactions:
         )
 
     def _begin(self, run: _Run, may_write: bool) -> Attempt:
-        self._leader.prepare_attempt()
-        self._leader.require_feature(ATOMIC_QUERIES)
-        catalog, reads = self._rows.catalog, ReadSet(may_write)
-        if unapplied := self._pending.catalog_effects():
+        self.leader.prepare_attempt()
+        self.leader.require_feature(ATOMIC_QUERIES)
+        catalog, reads = self.rows.catalog, ReadSet(may_write)
+        if unapplied := self.pending.catalog_effects():
             reads.add_foreign(ForeignWrite.of(unapplied, catalog))
-        snapshot = LogSnapshot(self._rows, self._pending)
-        attempt = Attempt(catalog, snapshot, reads, self.limits, self._entries_of, self._fibers.maybe_yield)
+        snapshot = LogSnapshot(self.rows, self.pending)
+        attempt = Attempt(catalog, snapshot, reads, self.limits, self._entries_of, self.fibers.maybe_yield)
         self.running[attempt] = run
-        run.leadership = self._leader.leadership
+        run.leadership = self.leader.leadership
         if run is not self._holder:  # all attempts under a reservation share one time limit
             self._start_clock(run)
         self.counters.attempts += 1
@@ -168,7 +162,7 @@ class Transactions:
         try:
             result = execute(attempt)
             effects, new = attempt.net_effects()
-            if self._seconds() > run.deadline_s:
+            if self.seconds() > run.deadline_s:
                 raise self._timeout()
             if effects:
                 for check in self.commit_checks:
@@ -192,16 +186,16 @@ class Transactions:
         """Raises Conflict unless the attempt may be proposed now."""
         reserved, rows = self.reserved_tables, self.row_reservations
         if rows.rows and run is not self._holder:  # the holder of a row may be waiting for the holder of its table
-            run.deadline_s, began_s, deadline_s = inf, self._seconds(), run.deadline_s
+            run.deadline_s, began_s, deadline_s = inf, self.seconds(), run.deadline_s
             for row in filter(attempt.has_written, list(rows.rows)):
-                rows.wait_until_writable(row, self._fibers.wait_for)
-            run.deadline_s = deadline_s + self._seconds() - began_s
+                rows.wait_until_writable(row, self.fibers.wait_for)
+            run.deadline_s = deadline_s + self.seconds() - began_s
         if reserved and run is not self._holder and not reserved.isdisjoint(written_tables(effects)):
             run.deadline_s = inf
-            self._fibers.wait_for(self._blocked.append)
+            self.fibers.wait_for(self._blocked.append)
             self._start_clock(run)
         is_current = attempt.reads.is_current(
-            attempt.snapshot.get, self._pending.get, self._entries_of, self._fibers.maybe_yield
+            attempt.snapshot.get, self.pending.get, self._entries_of, self.fibers.maybe_yield
         )
         self._require_leadership(run)
         if not is_current:
@@ -214,11 +208,11 @@ class Transactions:
             raise Conflict
         self._end(attempt)
         self._release(run)
-        self._leader.confirm()
+        self.leader.confirm()
 
     def _require_leadership(self, run: _Run) -> None:
         """Once an attempt's term has ended, the pending writes in its snapshot may never be applied."""
-        if run.leadership is not self._leader.leadership:
+        if run.leadership is not self.leader.leadership:
             raise NotLeader("Leadership was lost while the atomic query ran. Nothing was written.", "Run it again.")
 
     def _end(self, attempt: Attempt) -> None:
@@ -228,7 +222,7 @@ class Transactions:
     # -- time limit
 
     def _start_clock(self, run: _Run) -> None:
-        run.deadline_s = self._seconds() + self.limits.time_ms / 1000
+        run.deadline_s = self.seconds() + self.limits.time_ms / 1000
 
     def _timeout(self) -> AtomicAbort:
         return limit_exceeded(f"run for {self.limits.time_ms:,} ms", "atomic_time_ms")
@@ -236,7 +230,7 @@ class Transactions:
     def tick(self) -> None:
         """Aborts the attempts that have exceeded the time limit. Call periodically, outside all fibers."""
         for attempt, run in list(self.running.items()):
-            if attempt in self.running and self._seconds() > run.deadline_s:
+            if attempt in self.running and self.seconds() > run.deadline_s:
                 run.fiber.interrupt(self._timeout())
 
     # -- reservations
@@ -244,13 +238,13 @@ class Transactions:
     def wait_until_writable(self, table_id: int) -> None:
         """Waits for the current reservation of a table to end. A writer never waits for the next one as well."""
         if table_id in self.reserved_tables:
-            self._fibers.wait_for(self._blocked.append)
+            self.fibers.wait_for(self._blocked.append)
 
     def _reserve(self, run: _Run, tables: set[int]) -> None:
         if run is not self._holder:
             self._reservation.acquire()
             self._holder = run
-            self._leader.leadership.on_end[self._revoke_reservation] = None
+            self.leader.leadership.on_end[self._revoke_reservation] = None
             self._start_clock(run)
             self.counters.reservations += 1
         self.reserved_tables |= tables
@@ -272,7 +266,7 @@ class Transactions:
 
     def before_write(self, effects: Iterable[Effect]) -> None:
         """Must be called, while attempts are running, before effects become visible among the pending writes."""
-        write = ForeignWrite.of(effects, self._rows.catalog)
+        write = ForeignWrite.of(effects, self.rows.catalog)
         if write.tables or write.redefined:
             for attempt in self.running:
                 attempt.snapshot.pin()

@@ -5,6 +5,7 @@ driver before the response to its write, as on the server itself.
 """
 
 from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Final
 
@@ -18,6 +19,7 @@ from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 POLL_INTERVAL_S: Final = 0.0005
 
 
+@dataclass(eq=False, repr=False)
 class ReaderFeeds:
     """Connects a reader's `FeedHub` to the server.
 
@@ -28,25 +30,21 @@ class ReaderFeeds:
         is_shared, progress: See `FeedHub`.
     """
 
-    def __init__(
-        self,
-        watched: set[int],
-        channel: ReaderChannel,
-        fibers: FiberPool,
-        *,
-        soon: Callable[[Callable[[], object]], object],
-        later: Callable[[float, Callable[[], None]], object],
-        seconds: MonotonicClock,
-        follow: Callable[[int], bool],
-        is_shared: Callable[[int], bool] = lambda log_index: False,
-        progress: Callable[[], tuple[int, int]] = lambda: (0, 0),
-    ) -> None:
-        self.hub = FeedHub(self._watch, self._unwatch, soon, later, seconds, is_shared, progress)
-        self._watched = watched
-        self._channel = channel
-        self._fibers = fibers
-        self._soon = soon
-        self._later = later
+    watched: set[int]
+    channel: ReaderChannel
+    fibers: FiberPool
+    _: KW_ONLY
+    soon: Callable[[Callable[[], object]], object]
+    later: Callable[[float, Callable[[], None]], object]
+    seconds: MonotonicClock
+    follow: Callable[[int], bool]
+    is_shared: Callable[[int], bool] = lambda log_index: False
+    progress: Callable[[], tuple[int, int]] = lambda: (0, 0)
+
+    def __post_init__(self) -> None:
+        self.hub = FeedHub(
+            self._watch, self._unwatch, self.soon, self.later, self.seconds, self.is_shared, self.progress
+        )
         self._watches_sent = 0  # WATCH messages sent
         self._watches_acked = 0  # WATCHED acknowledgements received
         self._opening: list[tuple[int, DoneCallback]] = []
@@ -55,7 +53,6 @@ class ReaderFeeds:
         self._awaited: list[int] = []  # entries that write responses are waiting for, in order
         self._undelivered: dict[int, None] = {}  # entries not yet delivered to the feeds, in order
         self._is_following = False
-        self._follow_log = follow
 
     def on_changes(self, log_index: int, time_ms: int, changes: Sequence[RowChange]) -> None:
         """The state machine's change listener."""
@@ -70,7 +67,7 @@ class ReaderFeeds:
     def wait_for_watch_ack(self) -> None:
         """Waits, in a fiber, until the server knows of all feeds opened so far."""
         if self._watches_acked < self._watches_sent:
-            self._fibers.wait_for(lambda done: self._opening.append((self._watches_sent, done)))
+            self.fibers.wait_for(lambda done: self._opening.append((self._watches_sent, done)))
 
     def on_watch_ack(self) -> None:
         """Handles the acknowledgement of the oldest outstanding WATCH."""
@@ -91,9 +88,9 @@ class ReaderFeeds:
 
     def _follow(self) -> None:
         requested_index = self._requested_index
-        self._is_following = not self._follow_log(requested_index)
+        self._is_following = not self.follow(requested_index)
         if self._is_following:
-            self._later(POLL_INTERVAL_S, self._follow)
+            self.later(POLL_INTERVAL_S, self._follow)
             return
         self._applied_index = requested_index
         self._acknowledge()
@@ -112,16 +109,16 @@ class ReaderFeeds:
         reached = [log_index for log_index in self._awaited if log_index <= up_to]
         if reached:
             self._awaited = self._awaited[len(reached) :]
-            self._soon(lambda: self._soon(lambda: self._channel.send(MessageKind.DELIVERED, reached[-1])))
+            self.soon(lambda: self.soon(lambda: self.channel.send(MessageKind.DELIVERED, reached[-1])))
 
     def _watch(self, table_id: int) -> None:
-        self._watched.add(table_id)
+        self.watched.add(table_id)
         self._send_watched_tables()
 
     def _unwatch(self, table_id: int) -> None:
-        self._watched.discard(table_id)
+        self.watched.discard(table_id)
         self._send_watched_tables()
 
     def _send_watched_tables(self) -> None:
         self._watches_sent += 1
-        self._channel.send(MessageKind.WATCH, sorted(self._watched))
+        self.channel.send(MessageKind.WATCH, sorted(self.watched))

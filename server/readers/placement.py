@@ -9,6 +9,7 @@ A connection moves between two queries, invisibly to the driver. Placement affec
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass
 from typing import Any, Final
 from weakref import WeakKeyDictionary
 
@@ -53,45 +54,40 @@ def rebalance[T: ReaderHandle](surplus: Sequence[Connection], readers: dict[T, i
         own -= 1
 
 
+@dataclass(eq=False, repr=False)
 class ReaderPlacement:
     """Decides which connections a reader moves to the server. `forwards_scans`: another reader runs the long scans."""
 
-    def __init__(
-        self,
-        clients: Clients,
-        send: SendConnection,
-        timers: Timers,
-        forwards_scans: bool,
-        seconds: MonotonicClock = monotonic_seconds,
-    ) -> None:
-        self._clients = clients
-        self._gives_scans = forwards_scans
-        self._send = send
-        self._timers = timers
-        self._seconds = seconds
+    clients: Clients
+    send: SendConnection
+    timers: Timers
+    forwards_scans: bool
+    seconds: MonotonicClock = monotonic_seconds
+
+    def __post_init__(self) -> None:
         self._scans = 0  # long scans in progress
         self._is_check_scheduled = False
-        self._last_scan_s = seconds() - SCAN_COOLDOWN_S
+        self._last_scan_s = self.seconds() - SCAN_COOLDOWN_S
         self._forwarded_counts: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
 
     @property
     def is_scan_free(self) -> bool:
         """Whether no long scan has run for a while."""
-        return not self._scans and self._seconds() - self._last_scan_s >= SCAN_COOLDOWN_S
+        return not self._scans and self.seconds() - self._last_scan_s >= SCAN_COOLDOWN_S
 
     def on_forwarded(self, connection_id: int) -> None:
         """Counts a query of the connection that was forwarded to the server."""
-        connection = self._clients.connections.get(connection_id)
+        connection = self.clients.connections.get(connection_id)
         if not isinstance(connection, Connection):
             return
         count, before = self._forwarded_counts.get(connection, (0, connection.query_count - 1))
         self._forwarded_counts[connection] = count + 1, before
         if count + 1 == INITIAL_QUERIES and connection.query_count <= SAMPLE_QUERIES:
-            connection.handoff_target = self._send
+            connection.handoff_target = self.send
         elif count + 1 == SAMPLE_QUERIES:
             del self._forwarded_counts[connection]
             if connection.query_count - before <= OFTEN * SAMPLE_QUERIES:
-                connection.handoff_target = self._send
+                connection.handoff_target = self.send
 
     @contextmanager
     def scanning(self) -> Iterator[None]:
@@ -102,39 +98,40 @@ class ReaderPlacement:
             yield
         finally:
             self._scans -= 1
-            self._last_scan_s = self._seconds()
+            self._last_scan_s = self.seconds()
 
     def on_long_step(self, item: Any) -> None:
         """Handles a query that blocks the event loop, by separating it from the other connections."""
-        if self._gives_scans:
-            connection = self._clients.connection_of(item)
+        if self.forwards_scans:
+            connection = self.clients.connection_of(item)
             if isinstance(connection, Connection):
-                connection.handoff_target = self._send
+                connection.handoff_target = self.send
         else:
-            self._last_scan_s = self._seconds()
+            self._last_scan_s = self.seconds()
             self._schedule_check()
 
     def _schedule_check(self) -> None:
         if not self._is_check_scheduled:
             self._is_check_scheduled = True
-            self._timers.callLater(0, self._move_point_readers)
+            self.timers.callLater(0, self._move_point_readers)
 
     def _move_point_readers(self) -> None:
         """Moves idle connections to the server if they mostly do point reads or have sent no query yet."""
-        start_s = self._seconds()
-        for connection in driver_connections(self._clients.connections):
+        start_s = self.seconds()
+        for connection in driver_connections(self.clients.connections):
             queries = connection.query_count
             is_new = not queries and connection.handoff_state is None
             if is_new or connection.inline_count > queries // 2:
-                connection.move(self._send)
-        ended_s = self._seconds()
+                connection.move(self.send)
+        ended_s = self.seconds()
         self._is_check_scheduled = not self.is_scan_free
         if self._is_check_scheduled:
-            self._timers.callLater(
+            self.timers.callLater(
                 max(CHECK_INTERVAL_S, (ended_s - start_s) * CHECK_TIME_DIVISOR), self._move_point_readers
             )
 
 
+@dataclass(eq=False, repr=False)
 class ServerPlacement:
     """Decides which connections the server moves to a reader.
 
@@ -143,25 +140,20 @@ class ServerPlacement:
         cpu_time_s: Returns the time that the server's thread has spent running or waiting for a CPU.
     """
 
-    def __init__(
-        self,
-        clients: Clients,
-        scanner: Callable[[], ReaderHandle | None],
-        seconds: MonotonicClock = monotonic_seconds,
-        cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s(),
-    ) -> None:
-        self._clients = clients
-        self._scanner = scanner
-        self._seconds = seconds
-        self._cpu_time_s = cpu_time_s
-        self._last_sample = (seconds(), cpu_time_s())
+    clients: Clients
+    scanner: Callable[[], ReaderHandle | None]
+    seconds: MonotonicClock = monotonic_seconds
+    cpu_time_s: Callable[[], float] = lambda: time.thread_time() + cpu_wait_s()
+
+    def __post_init__(self) -> None:
+        self._last_sample = (self.seconds(), self.cpu_time_s())
         self._point_reads = 0  # the number of point reads as of `_last_point_read_s`
-        self._last_point_read_s = seconds() - RECENT_POINT_READ_S
+        self._last_point_read_s = self.seconds() - RECENT_POINT_READ_S
         self._last_counts: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
 
     def has_recent_point_reads(self) -> bool:
         """Whether this process has recently served point reads, which a long scan would delay."""
-        now_s, count = self._seconds(), self._clients.latencies.inline
+        now_s, count = self.seconds(), self.clients.latencies.inline
         if count != self._point_reads:
             self._point_reads = count
             self._last_point_read_s = now_s
@@ -169,33 +161,33 @@ class ServerPlacement:
 
     def on_long_step(self, item: Any) -> None:
         """Moves the connection of a query that blocks the event loop to the scan reader, unless it mostly writes."""
-        self._move_to_scanner(self._clients.connection_of(item))
+        self._move_to_scanner(self.clients.connection_of(item))
 
     def on_long_scan(self, connection_id: int) -> None:
         """Moves a connection that ran a long scan to the reader, unless it mostly does point reads.
 
         Call only if there is a single reader. With several, only the server can use all of them for a scan.
         """
-        connection = self._clients.connections.get(connection_id)
+        connection = self.clients.connections.get(connection_id)
         if isinstance(connection, Connection) and connection.inline_count * 2 <= connection.query_count:
             self._move_to_scanner(connection)
 
     def _move_to_scanner(self, connection: Any) -> None:
         is_reading = isinstance(connection, Connection) and connection.all_writes * 2 <= connection.query_count
-        if is_reading and (scanner := self._scanner()) is not None:  # that call counts as a need for readers
+        if is_reading and (scanner := self.scanner()) is not None:  # that call counts as a need for readers
             connection.handoff_target = scanner.send_connection
 
     def surplus(self) -> list[Connection]:
         """If this process is busy, the connections that rarely write, busiest first. Call every second."""
         self.has_recent_point_reads()
-        now_s, cpu_time_s = self._seconds(), self._cpu_time_s()
+        now_s, cpu_time_s = self.seconds(), self.cpu_time_s()
         sampled_s, cpu_before_s = self._last_sample
         self._last_sample = now_s, cpu_time_s
         if cpu_time_s - cpu_before_s < BUSY_UTILIZATION * (now_s - sampled_s):
             self._last_counts.clear()
             return []
         found: list[tuple[int, int, Connection]] = []
-        for connection in driver_connections(self._clients.connections):
+        for connection in driver_connections(self.clients.connections):
             counts = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.setdefault(connection, counts)
             if counts[0] - queries < SAMPLE_QUERIES:  # among many connections, each may send few queries per second

@@ -16,6 +16,7 @@ import os
 import signal
 import socket
 import sys
+from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -48,22 +49,17 @@ def exit_with_parent(parent: int) -> None:
         os._exit(EXIT_SERVER_GONE)
 
 
+@dataclass(eq=False, repr=False)
 class ReaderProcess:
     """Waits for the SETUP message, creates the `Reader`, and dispatches later messages to it."""
 
-    def __init__(
-        self,
-        loop: asyncio.AbstractEventLoop,
-        reactor: Any,
-        passing: SocketPassing,
-        page: SharedPage,
-        auth_servers: AuthServersFactory,
-    ) -> None:
-        self._auth_servers = auth_servers
-        self._loop = loop
-        self._reactor = reactor
-        self._passing = passing
-        self._page = page
+    loop: asyncio.AbstractEventLoop
+    reactor: Any
+    passing: SocketPassing
+    page: SharedPage
+    auth_servers: AuthServersFactory
+
+    def __post_init__(self) -> None:
         self._reader: Reader | None = None
         self.channel = ReaderChannel(self._handle_message, partial(os._exit, EXIT_SERVER_GONE))
 
@@ -88,19 +84,19 @@ class ReaderProcess:
         options = settings.logging
         log_output.set_up(options.level, options.format, options.file, options.config_file)
         log_output.capture_python_errors()
-        LogForwarder(self._loop, self.channel).attach()
+        LogForwarder(self.loop, self.channel).attach()
         self._reader = Reader(
-            setup, settings, self.channel, self._passing, self._page, self._reactor, self._loop, self._auth_servers
+            setup, settings, self.channel, self.passing, self.page, self.reactor, self.loop, self.auth_servers
         )
         COLLECTOR.start()
-        self._loop.add_reader(self._passing.fileno(), self._receive_connection)
+        self.loop.add_reader(self.passing.fileno(), self._receive_connection)
         self._reader.begin()
 
     def _receive_connection(self) -> None:
         """Receives a client connection from the server."""
         assert self._reader is not None
         try:
-            received = self._passing.receive()
+            received = self.passing.receive()
         except EOFError:
             os._exit(EXIT_SERVER_GONE)
         if received is not None:

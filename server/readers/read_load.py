@@ -5,6 +5,7 @@ A server that is idle, often writes, or serves point reads to a single connectio
 
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import dataclass
 from typing import Final
 from weakref import WeakKeyDictionary
 
@@ -21,6 +22,7 @@ SUSTAINED_S: Final = 5  # required excess of busy seconds over other seconds
 BURST_CONNECTIONS_PER_S: Final = 500  # new connections per second, which take a tenth of a core
 
 
+@dataclass(eq=False, repr=False)
 class ReadLoadDetector:
     """Detects sustained read load.
 
@@ -30,18 +32,13 @@ class ReadLoadDetector:
             machine starts no readers.
     """
 
-    def __init__(
-        self,
-        clients: Clients,
-        seconds: MonotonicClock = monotonic_seconds,
-        cpu_time_s: Callable[[], float] = time.thread_time,
-        waited_s: Callable[[], float] = cpu_wait_s,
-    ) -> None:
-        self._clients = clients
-        self._seconds = seconds
-        self._cpu_time_s = cpu_time_s
-        self._waited_s = waited_s
-        self._last_sample = seconds() - waited_s(), cpu_time_s()
+    clients: Clients
+    seconds: MonotonicClock = monotonic_seconds
+    cpu_time_s: Callable[[], float] = time.thread_time
+    waited_s: Callable[[], float] = cpu_wait_s
+
+    def __post_init__(self) -> None:
+        self._last_sample = self.seconds() - self.waited_s(), self.cpu_time_s()
         self._last_counts: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
         self._is_scan_offered = False
         self._busy_s = 0
@@ -55,7 +52,7 @@ class ReadLoadDetector:
 
         `can_help` says whether readers could answer any query, and `is_burst` whether there is a connection burst.
         """
-        now_s, cpu_time_s = self._seconds() - self._waited_s(), self._cpu_time_s()
+        now_s, cpu_time_s = self.seconds() - self.waited_s(), self.cpu_time_s()
         sampled_s, cpu_before_s = self._last_sample
         self._last_sample = now_s, cpu_time_s
         is_busy = cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s)
@@ -67,7 +64,7 @@ class ReadLoadDetector:
     def _count_reading(self) -> int:
         """How many connections have read and rarely written since the last call."""
         count = 0
-        for connection in driver_connections(self._clients.connections):
+        for connection in driver_connections(self.clients.connections):
             now = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.get(connection, (0, 0))
             self._last_counts[connection] = now

@@ -13,6 +13,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -34,6 +35,7 @@ ForwarderFactory = Callable[[QueryChannel], Forwarder]
 AdoptConnection = Callable[[socket.socket, HandoffState | None, SendConnection], None]
 
 
+@dataclass(eq=False, repr=False)
 class ReaderHandle:
     """Starts, monitors and communicates with one reader.
 
@@ -47,21 +49,17 @@ class ReaderHandle:
         slot: Its slot number; see `sizing.SharedMemoryBudget`.
     """
 
-    def __init__(
-        self,
-        directory: Path,
-        *,
-        handle_message: Callable[[ReaderHandle, MessageKind, Any], None],
-        on_exit: Callable[[ReaderHandle], None],
-        make_forwarder: ForwarderFactory,
-        make_peer: Callable[[ReaderChannel], ScanPeer],
-        adopt: AdoptConnection,
-        is_scanner: bool,
-        slot: int,
-    ) -> None:
-        self.directory = directory
-        self.slot = slot
-        self.is_scanner = is_scanner
+    directory: Path
+    _: KW_ONLY
+    handle_message: Callable[[ReaderHandle, MessageKind, Any], None]
+    on_exit: Callable[[ReaderHandle], None]
+    make_forwarder: ForwarderFactory
+    make_peer: Callable[[ReaderChannel], ScanPeer]
+    adopt: AdoptConnection
+    is_scanner: bool
+    slot: int
+
+    def __post_init__(self) -> None:
         self.status = ReaderStatus()
         self.is_ready = False
         self.has_exited = False
@@ -73,13 +71,10 @@ class ReaderHandle:
         self.last_sent_users: dict[str, int] = {}  # the last USERS message sent
         self.pending_requests: dict[int, Callable[[Any], object]] = {}  # response callbacks by request ID
         self._last_request_id = 0
-        self._handle_message = handle_message
-        self._on_exit = on_exit
         self.channel = ReaderChannel(self._on_message, self.end)
-        self.forwarder = make_forwarder(QueryChannel(self.channel))
-        self.peer = make_peer(self.channel)
+        self.forwarder = self.make_forwarder(QueryChannel(self.channel))
+        self.peer = self.make_peer(self.channel)
         self._process: subprocess.Popen[bytes] | None = None
-        self._adopt = adopt
         self._loop: asyncio.AbstractEventLoop | None = None
         self._passing: SocketPassing | None = None
         self._reader_end: SocketPassing | None = None  # the reader's end, kept to reclaim unreceived connections
@@ -170,7 +165,7 @@ class ReaderHandle:
         if isinstance(state, int):  # a listening socket that the reader never received
             connection.close()
         else:
-            self._adopt(connection, state, self.send_connection)
+            self.adopt(connection, state, self.send_connection)
 
     def end(self) -> None:
         """Kills the process and its connections. Connections still in transit to it are served by the server."""
@@ -191,7 +186,7 @@ class ReaderHandle:
         self.channel.close()
         self.forwarder.lost(READER)
         self.peer.lost()
-        self._on_exit(self)
+        self.on_exit(self)
 
     def wait(self, seconds: float) -> None:
         """Blocks until the process has exited, for at most `seconds`."""
@@ -212,9 +207,9 @@ class ReaderHandle:
         elif kind == MessageKind.STATUS:
             self.silent_ticks = 0
             self.status = msgspec.convert(body, ReaderStatus, strict=False)
-            self._handle_message(self, kind, self.status)
+            self.handle_message(self, kind, self.status)
         else:
-            self._handle_message(self, kind, body)
+            self.handle_message(self, kind, body)
 
 
 class ReaderSet:

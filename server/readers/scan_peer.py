@@ -10,6 +10,7 @@ Messages flow in both directions. The requester assigns each part a `number`:
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -70,20 +71,16 @@ def describe_work_item(clients: Clients, item: Any) -> str | None:
     return item.description if isinstance(item, LiveRun) else clients.describe_item(item)
 
 
+@dataclass(eq=False, repr=False)
 class ScanPeer:
     """The local endpoint for one other process. `send` sends it a message, and `run_part` runs a part here."""
 
-    def __init__(
-        self,
-        send: Callable[[Any], bool],
-        run_part: Callable[[ScanPartRequest, FiberPool], ScanPartResult],
-        spare_capacity: SpareCapacity,
-        fibers: FiberPool,
-    ) -> None:
-        self._send = send
-        self._run_part = run_part
-        self._spare_capacity = spare_capacity
-        self._fibers = fibers
+    send: Callable[[Any], bool]
+    run_part: Callable[[ScanPartRequest, FiberPool], ScanPartResult]
+    spare_capacity: SpareCapacity
+    fibers: FiberPool
+
+    def __post_init__(self) -> None:
         self._last_number = 0
         self._asked: dict[int, OnPartResult] = {}
         self._running: dict[int, ScanPartWork] = {}
@@ -94,14 +91,14 @@ class ScanPeer:
     @property
     def is_free(self) -> bool:
         """Whether the other process may have capacity: it has not declined recently."""
-        return self._fibers.seconds() >= self._backoff_until_s
+        return self.fibers.seconds() >= self._backoff_until_s
 
     def request_part(self, part: ScanPartRequest, on_result: OnPartResult) -> int | None:
         """See `split.ScanPeer`."""
         self._last_number += 1
         number = self._last_number
-        if not self._send((REQUEST, number, part)):
-            self._backoff_until_s = self._fibers.seconds() + DECLINE_BACKOFF_S
+        if not self.send((REQUEST, number, part)):
+            self._backoff_until_s = self.fibers.seconds() + DECLINE_BACKOFF_S
             return None
         self._asked[number] = on_result
         return number
@@ -109,7 +106,7 @@ class ScanPeer:
     def stop(self, number: int) -> None:
         """See `split.ScanPeer`."""
         if self._asked.pop(number, None) is not None:
-            self._send((STOP, number))
+            self.send((STOP, number))
 
     def lost(self) -> None:
         """Fails all requests and interrupts all parts, because the other process has exited."""
@@ -117,7 +114,7 @@ class ScanPeer:
         for on_result in asked.values():
             on_result(None)
         for work in list(self._running.values()):
-            self._fibers.interrupt(work, "The requesting process has exited.")
+            self.fibers.interrupt(work, "The requesting process has exited.")
 
     # -- messages
 
@@ -128,30 +125,30 @@ class ScanPeer:
             self._begin(ScanPartWork(number, msgspec.convert(message[2], ScanPartRequest)))
         elif kind == STOP:
             if number in self._running:
-                self._fibers.interrupt(self._running[number], "The requesting process cancelled the part.")
+                self.fibers.interrupt(self._running[number], "The requesting process cancelled the part.")
         elif on_result := self._asked.pop(number, None):
             if message[2] is None:
-                self._backoff_until_s = self._fibers.seconds() + DECLINE_BACKOFF_S
+                self._backoff_until_s = self.fibers.seconds() + DECLINE_BACKOFF_S
             on_result(None if message[2] is None else msgspec.convert(message[2], ScanPartResult))
 
     # -- requests from the other process
 
     def _begin(self, work: ScanPartWork) -> None:
-        if not self._spare_capacity.is_available():
-            self._send((DONE, work.number, None))
+        if not self.spare_capacity.is_available():
+            self.send((DONE, work.number, None))
             return
         self._running[work.number] = work
-        self._spare_capacity.parts += 1
-        self._fibers.run(self._run, work, self._ended)
+        self.spare_capacity.parts += 1
+        self.fibers.run(self._run, work, self._ended)
 
     def _run(self, work: ScanPartWork) -> ScanPartResult:
-        return self._run_part(work.part, self._fibers)
+        return self.run_part(work.part, self.fibers)
 
     def _ended(self, work: ScanPartWork, result: ScanPartResult | None, error: ReqlError | Interrupted | None) -> None:
-        self._spare_capacity.parts -= 1
+        self.spare_capacity.parts -= 1
         del self._running[work.number]
         if isinstance(error, Interrupted):
             return
         if error is not None and not isinstance(error.__cause__, NotLeader):
             result = ScanPartResult(None, None)
-        self._send((DONE, work.number, result))
+        self.send((DONE, work.number, result))

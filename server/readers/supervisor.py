@@ -9,6 +9,7 @@ import shutil
 import socket
 from collections import Counter
 from collections.abc import Callable
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final
 
@@ -53,45 +54,41 @@ EXIT_TIMEOUT_S: Final = 10.0
 BACKOFF_RESET_TICKS: Final = 60  # seconds without a failure after which the backoff resets
 
 
+@dataclass(eq=False, repr=False)
 class ReaderSetupFactory:
     """Builds each reader's `ReaderSetup`. For `make_forwarder` and `make_peer`, see `ReaderHandle`."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        memory: MemoryPlan,
-        data_directory: DataDirectory,
-        server_info: Callable[[], ServerInfo],
-        make_forwarder: ForwarderFactory,
-        make_peer: Callable[[ReaderChannel], ScanPeer],
-    ) -> None:
-        self._settings: dict[str, Any] = msgspec.to_builtins(settings)
-        self._memory = memory
-        self._data_directory = data_directory
-        self._site = server_info
-        self.lock = data_directory.lock  # descriptor of the data directory's lock
-        self.make_forwarder = make_forwarder
-        self.make_peer = make_peer
+    settings: Settings
+    memory: MemoryPlan
+    data_directory: DataDirectory
+    server_info: Callable[[], ServerInfo]
+    make_forwarder: ForwarderFactory
+    make_peer: Callable[[ReaderChannel], ScanPeer]
+
+    def __post_init__(self) -> None:
+        self._settings: dict[str, Any] = msgspec.to_builtins(self.settings)
+        self.lock = self.data_directory.lock  # descriptor of the data directory's lock
 
     def setup(self, rows: Path, terms: RaftTerms, forwards_scans: bool, slot: int) -> ReaderSetup:
         """The `ReaderSetup` for a reader that starts from the checkpoint `rows`."""
-        identity = self._data_directory.identity
+        identity = self.data_directory.identity
         return ReaderSetup(
             settings=self._settings,
-            server_info=self._site(),
+            server_info=self.server_info(),
             cluster_id=identity.cluster_id,
             login_secret=identity.login_secret,
             rows=str(rows),
-            log=str(self._data_directory.log),
+            log=str(self.data_directory.log),
             terms=terms,
-            cache_bytes=self._memory.cache_share_bytes,
-            memory_bytes=self._memory.process.max_bytes,
-            processes=self._memory.readers + 1,
+            cache_bytes=self.memory.cache_share_bytes,
+            memory_bytes=self.memory.process.max_bytes,
+            processes=self.memory.readers + 1,
             slot=slot,
             forwards_scans=forwards_scans,
         )
 
 
+@dataclass(eq=False, repr=False)
 class ReaderSupervisor:
     """Keeps the planned number of readers running.
 
@@ -105,43 +102,30 @@ class ReaderSupervisor:
         shrink_cache: Shrinks the server's cache to its share.
     """
 
-    def __init__(
-        self,
-        plan: MemoryPlan,
-        *,
-        directory: Path,
-        machine: Machine,
-        retained_log: LogRetention,
-        publisher: StatePublisher,
-        setup_factory: ReaderSetupFactory,
-        clients: Clients,
-        listener: Callable[[], DriverListener],
-        on_log_record: Callable[[str, str], None],
-        traffic: Callable[[int], TableCounters],
-        query_stats: QueryStats,
-        shrink_cache: Callable[[], None],
-        loop: asyncio.AbstractEventLoop,
-    ) -> None:
-        self.count = plan.readers
-        self.clients = clients
-        self.placement = ServerPlacement(clients, self.scanner)
-        self._bursts = ConnectionBurstDetector(clients, lambda: listener().listening_fds)
-        self.read_load = ReadLoadDetector(clients) if plan.starts_on_demand else None  # None once the readers may start
-        self._plan = plan
-        self._directory = directory
-        self._machine = machine
-        self._retained_log = retained_log
-        self._publisher = publisher
-        self._setup_factory = setup_factory
-        self._listener = listener
-        self._on_log_record = on_log_record
-        self._traffic = traffic
-        self._query_stats = query_stats
-        self._shrink_cache = shrink_cache
-        self._loop = loop
-        self._delayed_responses = publisher.held
-        self._slots = publisher.page.slots
-        self.running = publisher.running
+    plan: MemoryPlan
+    _: KW_ONLY
+    directory: Path
+    machine: Machine
+    retained_log: LogRetention
+    publisher: StatePublisher
+    setup_factory: ReaderSetupFactory
+    clients: Clients
+    listener: Callable[[], DriverListener]
+    on_log_record: Callable[[str, str], None]
+    traffic: Callable[[int], TableCounters]
+    query_stats: QueryStats
+    shrink_cache: Callable[[], None]
+    loop: asyncio.AbstractEventLoop
+
+    def __post_init__(self) -> None:
+        self.count = self.plan.readers
+        self.placement = ServerPlacement(self.clients, self.scanner)
+        self._bursts = ConnectionBurstDetector(self.clients, lambda: self.listener().listening_fds)
+        # None once the readers may start.
+        self.read_load = ReadLoadDetector(self.clients) if self.plan.starts_on_demand else None
+        self._delayed_responses = self.publisher.held
+        self._slots = self.publisher.page.slots
+        self.running = self.publisher.running
         self._checkpoint_index: int | None = None  # the applied index when the checkpoint in progress began
         self._checkpoint_count = 0
         self._backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
@@ -156,8 +140,8 @@ class ReaderSupervisor:
     def begin(self) -> None:
         """Starts the readers one by one, or waits for `read_load`. Call once the driver port is listening."""
         self._is_started = True
-        self._publisher.applied(self._machine.applied_index)
-        self._publisher.publish_lease()
+        self.publisher.applied(self.machine.applied_index)
+        self.publisher.publish_lease()
         if self.read_load is None:
             self._schedule_maintenance()
 
@@ -165,20 +149,20 @@ class ReaderSupervisor:
         """Starts readers once they are needed, rebalances connections and kills hung readers. Call every second."""
         if not self._is_started:
             return
-        self._slots[MEMORY_LIMIT] = self._plan.process.max_bytes
+        self._slots[MEMORY_LIMIT] = self.plan.process.max_bytes
         has_lease = self._slots[LEASE] > 0
         self._bursts.update()
         if self.read_load is not None:
             is_needed = self.read_load.is_sustained(has_lease, self._bursts.is_active)
-            if not is_needed or not has_hard_links(self._directory):
+            if not is_needed or not has_hard_links(self.directory):
                 return
-            count = self._plan.fit_to_available_memory()
+            count = self.plan.fit_to_available_memory()
             if not count:
                 return
             self.count = count
             self.read_load = None
             log.info("sustained read load: starting %d reader processes", self.count)
-            self._shrink_cache()
+            self.shrink_cache()
             self._schedule_maintenance()
         self._rebalance()
         self._bursts.share_listening_sockets(self.running, has_lease)
@@ -198,14 +182,14 @@ class ReaderSupervisor:
     def restart(self) -> None:
         """Restarts all readers after the whole state was replaced."""
         if self.read_load is None:
-            self._shrink_cache()
+            self.shrink_cache()
         for reader in self.running:
             reader.end()
 
     def rows_reopened(self) -> None:
         """Called when the server has a new engine with the same rows, so that the readers' copies are still valid."""
         if self.read_load is None:
-            self._shrink_cache()
+            self.shrink_cache()
         self.renew_checkpoints(is_purge=False)
 
     def renew_checkpoints(self, is_purge: bool = True) -> None:
@@ -244,14 +228,14 @@ class ReaderSupervisor:
         needed = [reader.status.applied_index + 1 for reader in self.running if reader.status.applied_index]
         if self._checkpoint_index is not None:
             needed.append(self._checkpoint_index + 1)
-        return max(min(needed), self._retained_log.newest(MAX_LAG_BYTES) or 0) if needed else None
+        return max(min(needed), self.retained_log.newest(MAX_LAG_BYTES) or 0) if needed else None
 
     def _schedule_maintenance(self, delay_s: float = 0.0) -> None:
         if self._maintenance_timer is None and not self._is_stopping:
-            self._maintenance_timer = self._loop.call_later(delay_s, self._start_maintenance)
+            self._maintenance_timer = self.loop.call_later(delay_s, self._start_maintenance)
 
     def _start_maintenance(self) -> None:
-        task = self._loop.create_task(self._maintain())
+        task = self.loop.create_task(self._maintain())
         task.add_done_callback(self._on_maintenance_done)
 
     def _on_maintenance_done(self, task: asyncio.Task[float | None]) -> None:
@@ -291,10 +275,10 @@ class ReaderSupervisor:
 
     async def _checkpoint(self) -> Path:
         self._checkpoint_count += 1
-        directory = self._directory / f"made-reader-{self._checkpoint_count}"
-        self._checkpoint_index = self._machine.applied_index
+        directory = self.directory / f"made-reader-{self._checkpoint_count}"
+        self._checkpoint_index = self.machine.applied_index
         try:
-            await self._loop.run_in_executor(None, self._machine.checkpoint, directory)
+            await self.loop.run_in_executor(None, self.machine.checkpoint, directory)
         except RewindError:
             shutil.rmtree(directory, ignore_errors=True)
             raise
@@ -303,7 +287,7 @@ class ReaderSupervisor:
         return directory
 
     async def _start(self, directory: Path) -> None:
-        setup_factory = self._setup_factory
+        setup_factory = self.setup_factory
         is_scanner = self.count > 1 and not any(reader.is_scanner for reader in self.running)
         slot = min(set(range(1, self.count + 1)) - {reader.slot for reader in self.running})
         reader = ReaderHandle(
@@ -316,11 +300,11 @@ class ReaderSupervisor:
             is_scanner=is_scanner,
             slot=slot,
         )
-        reader.status = ReaderStatus(applied_index=self._machine.applied_index)
+        reader.status = ReaderStatus(applied_index=self.machine.applied_index)
         self.running.add(reader)
         try:
-            setup = setup_factory.setup(directory, self._publisher.terms(), self.count > 1 and not is_scanner, slot)
-            await reader.start(self._loop, setup, self._publisher.page.fd, setup_factory.lock)
+            setup = setup_factory.setup(directory, self.publisher.terms(), self.count > 1 and not is_scanner, slot)
+            await reader.start(self.loop, setup, self.publisher.page.fd, setup_factory.lock)
         except OSError as error:
             log.error("cannot start a reader: %s", error)
             reader.end()
@@ -348,13 +332,13 @@ class ReaderSupervisor:
     def _handle_message(self, reader: ReaderHandle, kind: MessageKind, body: Any) -> None:
         if kind == MessageKind.STATUS:
             for table_id, rows in body.read.items():
-                self._traffic(table_id).read += rows
-            self._query_stats.add_all(body.query_stats, monotonic_seconds())
+                self.traffic(table_id).read += rows
+            self.query_stats.add_all(body.query_stats, monotonic_seconds())
             self.clients.connections_total += body.opened
             self.clients.noreply_failures += body.noreply_failures
             self.clients.latencies.add(*body.durations)
         elif kind == MessageKind.LOGGED:
-            self._on_log_record(*body)
+            self.on_log_record(*body)
         elif kind == MessageKind.SUSPECT:
             SUSPICIONS.report(body)
         elif kind == MessageKind.READY:
@@ -373,7 +357,7 @@ class ReaderSupervisor:
         elif kind == MessageKind.CONFIRM:
             self.clients.logins.confirm(
                 lambda is_confirmed: reader.channel.send(
-                    MessageKind.CONFIRMED, (body, is_confirmed, self._machine.applied_index)
+                    MessageKind.CONFIRMED, (body, is_confirmed, self.machine.applied_index)
                 )
             )
         elif kind == MessageKind.DRAINED and (draining := self._draining.pop(reader, None)):
@@ -383,7 +367,7 @@ class ReaderSupervisor:
 
     def _update_handoff(self) -> None:
         """Enables passing new connections to readers, unless there are none or they accept directly."""
-        self._listener().enable_handoff(len(self.running) > 0 and not self._bursts.is_active)
+        self.listener().enable_handoff(len(self.running) > 0 and not self._bursts.is_active)
 
     def hand_off(self, connection: socket.socket) -> bool:
         """Passes a new connection to the reader with the fewest, if the server has more than that reader.
@@ -395,12 +379,12 @@ class ReaderSupervisor:
         target = min(self._available_readers(is_new=True), key=lambda reader: reader.connection_count, default=None)
         if target is None or self.clients.refusal() is not None:
             return False
-        own = len(self.clients.connections) + self._listener().adopting
+        own = len(self.clients.connections) + self.listener().adopting
         return target.connection_count < own and target.send_connection(connection.fileno())
 
     def _adopt(self, connection: socket.socket, state: HandoffState | None, send_back: SendConnection) -> None:
         """Serves a connection that a reader passed back or never received."""
-        adopt_connection(self._listener(), self.clients, connection, state, send_back)
+        adopt_connection(self.listener(), self.clients, connection, state, send_back)
 
     def _available_readers(self, is_new: bool = False) -> list[ReaderHandle]:
         """The readers that long scans do not delay. `is_new`: the connection's workload is unknown."""

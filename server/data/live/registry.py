@@ -67,29 +67,24 @@ class _Deliveries(FeedHub):
             self._on_unused(feed.source)
 
 
+@dataclass(eq=False, repr=False)
 class LiveQueries:
     """Implements `hub.LiveRegistry`. `cpu_s` is the CPU clock of the thread."""
 
-    def __init__(
-        self,
-        machine: Machine,
-        watched: Watched,
-        pool: FiberPool,
-        timers: Timers,
-        limits: LiveLimits,
-        cpu_s: Callable[[], float] = time.thread_time,
-    ) -> None:
-        self.memory = LiveMemory(limits.memory_bytes)
+    machine: Machine
+    watched: Watched
+    pool: FiberPool
+    timers: Timers
+    limits: LiveLimits
+    cpu_s: Callable[[], float] = time.thread_time
+
+    def __post_init__(self) -> None:
+        self.memory = LiveMemory(self.limits.memory_bytes)
         self.between_entries: list[DoneCallback] = []  # the runs that wait for `on_applied`
-        self._machine = machine
         self._rechecked_revision = -1
-        self._watched = watched
-        self._pool = pool
-        self._limits = limits
-        self._cpu_s = cpu_s
-        self._entries_of = IndexEntries(machine.catalog).of
-        self._scheduler = LiveScheduler(timers, pool.seconds, self._start)
-        self._deliveries = _Deliveries(timers, pool, self._remove)
+        self._entries_of = IndexEntries(self.machine.catalog).of
+        self._scheduler = LiveScheduler(self.timers, self.pool.seconds, self._start)
+        self._deliveries = _Deliveries(self.timers, self.pool, self._remove)
         self._queries: dict[QueryKey, LiveQuery] = {}
         self._runs: dict[LiveQuery, LiveRun] = {}
         self._tables: dict[int, _WatchedTable] = {}
@@ -101,7 +96,7 @@ class LiveQueries:
     @property
     def delay_s(self) -> float:
         """The age of the oldest write that a result may lack."""
-        now_s = self._pool.seconds()
+        now_s = self.pool.seconds()
         times = (query.stale_since_s for query in self._queries.values())
         return now_s - min((time_s for time_s in times if time_s is not None), default=now_s)
 
@@ -155,7 +150,7 @@ class LiveQueries:
         """Runs the queries again whose tables were redefined, had rows erased, or may not be read any more."""
         if not self._queries and not self._runs:
             return
-        catalog = self._machine.catalog
+        catalog = self.machine.catalog
         put = PutSystem.of(effect)
         erasure = ERASURE_LIST.decode(put.document) if put and put.collection == ERASURE_LIST.name else None
         table_ids = set(dict(erasure.tables)) if erasure else ForeignWrite.of([effect], catalog).redefined
@@ -183,18 +178,18 @@ class LiveQueries:
     def _mark_stale(self, query: LiveQuery) -> None:
         """A running query is checked when its run ends, against what that has read."""
         if query.stale_since_s is None and query not in self._runs:
-            query.stale_since_s = self._pool.seconds()
+            query.stale_since_s = self.pool.seconds()
             self._scheduler.add(query)
 
     def _start(self, query: LiveQuery, max_cost_s: float = inf) -> None:
-        query.began_s = self._pool.seconds()
-        self._runs[query] = run = LiveRun(query, self._pool, self._machine.store, self._limits, self._cpu_s, max_cost_s)
-        self._pool.run(self._evaluate, run, self._ended)
+        query.began_s = self.pool.seconds()
+        self._runs[query] = run = LiveRun(query, self.pool, self.machine.store, self.limits, self.cpu_s, max_cost_s)
+        self.pool.run(self._evaluate, run, self._ended)
 
     def _evaluate(self, run: LiveRun) -> bytes:
-        while self._machine.has_partial_entry:
-            self._pool.wait_for(self.between_entries.append)
-        return run.evaluate(self._machine.applied_index)
+        while self.machine.has_partial_entry:
+            self.pool.wait_for(self.between_entries.append)
+        return run.evaluate(self.machine.applied_index)
 
     def _ended(self, run: LiveRun, text: bytes, error: ReqlError | Interrupted | None) -> None:
         query, is_published = run.query, False
@@ -228,7 +223,7 @@ class LiveQueries:
         query.stale_since_s = None
         if self.memory.used_bytes > used_bytes and (error := self.memory.excess(query.user)) is not None:
             self._fail(query, error)
-        elif self._machine.progress()[1] > run.log_index and self._is_outdated(run):
+        elif self.machine.progress()[1] > run.log_index and self._is_outdated(run):
             query.stale_since_s = query.began_s
             self._scheduler.add(query)
 
@@ -247,8 +242,8 @@ class LiveQueries:
     def _set_dependencies(self, query: LiveQuery, dependencies: dict[int, set[Dependency]]) -> None:
         for table_id, read in dependencies.items():
             if table_id not in self._tables:
-                self._watched.add(table_id)
-                self._tables[table_id] = _WatchedTable(self._machine.progress()[1], TableDependencies(self._entries_of))
+                self.watched.add(table_id)
+                self._tables[table_id] = _WatchedTable(self.machine.progress()[1], TableDependencies(self._entries_of))
             self._tables[table_id].queries.add(query)
             self._tables[table_id].dependencies.add(query, read)
         for table_id, read in query.dependencies.items():
@@ -258,7 +253,7 @@ class LiveQueries:
                 table.queries.remove(query)
                 if not table.queries:
                     del self._tables[table_id]
-                    self._watched.discard(table_id)
+                    self.watched.discard(table_id)
         query.dependencies = dependencies
 
     def _fail(self, query: LiveQuery, error: ReqlError) -> None:
@@ -274,7 +269,7 @@ class LiveQueries:
             query.set_result(None)
             query.set_size(0)
             if query in self._runs:
-                self._pool.interrupt(self._runs[query], "the live query has ended")
+                self.pool.interrupt(self._runs[query], "the live query has ended")
 
 
 def _size(query: LiveQuery) -> int:
