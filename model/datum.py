@@ -6,7 +6,7 @@ pseudo-types are valid and normalized.
 Invariant: all driver input passes through `canonical`. Stored rows were canonical when written and are only parsed
 (`loads`).
 
-This module also re-exports names from `datum_types`, `printing` and `pseudo_*`.
+This module also re-exports names from `datum_types` and `printing`.
 """
 
 import json
@@ -17,76 +17,34 @@ import msgspec
 import orjson
 
 from rewinddb.model import pseudo_binary, pseudo_geometry, pseudo_time
-from rewinddb.model.datum_types import (
-    BINARY,
-    GEOMETRY,
-    GROUPED_DATA,
-    LITERAL,
-    MAXVAL,
-    MINVAL,
-    PTYPE_KEY,
-    TIME,
-    Datum,
-    Extremum,
-    expect,
-    fail_typed,
-    is_number,
-    is_object,
-    is_ptype,
-    raw_type_name,
-    type_name,
-)
+from rewinddb.model.datum_types import BINARY as BINARY
+from rewinddb.model.datum_types import GEOMETRY as GEOMETRY
+from rewinddb.model.datum_types import GROUPED_DATA as GROUPED_DATA
+from rewinddb.model.datum_types import LITERAL as LITERAL
+from rewinddb.model.datum_types import MAXVAL as MAXVAL
+from rewinddb.model.datum_types import MINVAL as MINVAL
+from rewinddb.model.datum_types import PTYPE_KEY as PTYPE_KEY
+from rewinddb.model.datum_types import TIME as TIME
+from rewinddb.model.datum_types import Datum as Datum
+from rewinddb.model.datum_types import Extremum
+from rewinddb.model.datum_types import expect as expect
+from rewinddb.model.datum_types import fail_typed as fail_typed
+from rewinddb.model.datum_types import is_number as is_number
+from rewinddb.model.datum_types import is_object as is_object
+from rewinddb.model.datum_types import is_ptype as is_ptype
+from rewinddb.model.datum_types import raw_type_name as raw_type_name
+from rewinddb.model.datum_types import type_name as type_name
 from rewinddb.model.errors import ReqlQueryLogicError, ReqlResourceLimitError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.json_size import CHECK_JSON_SIZE, check_json_size
 from rewinddb.model.pacing import MIN_STEPWISE_ITEMS, MaybeYield, never_yield, stepwise
-from rewinddb.model.printing import (
-    extremum_error,
-    json_text,
-    number_text,
-    pretty_text,
-    print_datum,
-    printf_g,
-    trunc_print,
-)
-
-__all__ = [
-    "ABSENT",
-    "BINARY",
-    "GEOMETRY",
-    "GROUPED_DATA",
-    "LITERAL",
-    "MAXVAL",
-    "MAX_INT",
-    "MINVAL",
-    "PTYPE_KEY",
-    "TIME",
-    "Datum",
-    "canonical",
-    "checked_object",
-    "drop_literals",
-    "dumps",
-    "expect",
-    "fail_typed",
-    "has_literals",
-    "is_number",
-    "is_object",
-    "is_ptype",
-    "json_text",
-    "loads",
-    "merge",
-    "merge_plain",
-    "number",
-    "number_text",
-    "parse_json",
-    "pretty_text",
-    "print_datum",
-    "printf_g",
-    "raw_type_name",
-    "to_int",
-    "trunc_print",
-    "type_name",
-]
+from rewinddb.model.printing import extremum_error
+from rewinddb.model.printing import json_text as json_text
+from rewinddb.model.printing import number_text as number_text
+from rewinddb.model.printing import pretty_text as pretty_text
+from rewinddb.model.printing import print_datum as print_datum
+from rewinddb.model.printing import printf_g as printf_g
+from rewinddb.model.printing import trunc_print as trunc_print
 
 MAX_INT: Final = 2**53  # doubles represent every integer up to this exactly
 

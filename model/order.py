@@ -16,36 +16,8 @@ from operator import eq
 from typing import Any, Final
 
 from rewinddb.model.datum_types import BINARY, GEOMETRY, PTYPE_KEY, TIME, Datum
-from rewinddb.model.keys import (
-    bound_key,
-    index_key_bytes,
-    index_keys,
-    key_end,
-    key_from_bytes,
-    key_range,
-    prefix_range,
-    primary_key_bytes,
-)
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.model.pseudo_binary import binary_bytes
-
-__all__ = [
-    "bound_key",
-    "compare",
-    "equal",
-    "hashable_key",
-    "hashable_keys",
-    "index_key_bytes",
-    "index_keys",
-    "key_end",
-    "key_from_bytes",
-    "key_range",
-    "offsets",
-    "prefix_range",
-    "primary_key_bytes",
-    "sort_key",
-    "sort_keys",
-]
 
 SortKey = tuple[Any, ...]
 

@@ -12,8 +12,10 @@ from typing import Any, Final
 from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_array
-from rewinddb.reql.streams.row_sources import Stream, over_groups, to_list
+from rewinddb.reql.runtime.stored_values import Grouped
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_array
+from rewinddb.reql.streams.row_sources import over_groups, to_list
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, Run, convert_value, producer_path
 from rewinddb.reql.syntax.registry import TermSpec, unevaluated

@@ -99,7 +99,7 @@ def require_connect(env: Any) -> None:
 
 
 def require_table(env: Any, permission: str, table: Any) -> None:
-    """Raises unless the query's user may read or write a table of terms (`values.Table`)."""
+    """Raises unless the query's user may read or write a table of terms (`stored_values.Table`)."""
     if env.permissions is not None:
         env.permissions.require(permission, table.db.uuid, table.source.uuid)
 

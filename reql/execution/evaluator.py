@@ -48,18 +48,12 @@ from rewinddb.reql.feeds.cursor import FeedCursor
 from rewinddb.reql.feeds.sharing import shared_parts
 from rewinddb.reql.planner.text_advice import default_db_name
 from rewinddb.reql.runtime.held_memory import measure_bytes
-from rewinddb.reql.runtime.values import (
-    DATUM_TYPES,
-    Grouped,
-    SingleSelection,
-    as_integer,
-    as_string,
-    check_array_size,
-    type_label,
-)
+from rewinddb.reql.runtime.stored_values import Grouped, SingleSelection
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_integer, as_string, check_array_size, type_label
 from rewinddb.reql.streams.batches import ResponseBatch, batch_limits
 from rewinddb.reql.streams.parallel_scan import PartScan, ScanStrategy, read_all
-from rewinddb.reql.streams.row_sources import Stream, array_texts, as_stream, is_sequence, to_list
+from rewinddb.reql.streams.row_sources import array_texts, as_stream, is_sequence, to_list
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_per_row
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.inserted_rows import MIN_QUERY_BYTES, split_inserted_rows

@@ -20,7 +20,8 @@ from rewinddb.reql.context.query_stats import Call, Entry, rows_in
 from rewinddb.reql.context.read_state import NEVER_YIELDS
 from rewinddb.reql.context.responses import DeferredRead, QueryAborted
 from rewinddb.reql.context.traffic import TableCounters
-from rewinddb.reql.runtime.values import DATUM_TYPES, SingleSelection
+from rewinddb.reql.runtime.stored_values import SingleSelection
+from rewinddb.reql.runtime.values import DATUM_TYPES
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.syntax.query_text import ShapeTexts

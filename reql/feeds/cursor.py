@@ -22,7 +22,7 @@ from rewinddb.reql.feeds.hub import UNAVAILABLE
 from rewinddb.reql.feeds.live import LiveFeed
 from rewinddb.reql.feeds.streams import FeedStream, SharingFeed
 from rewinddb.reql.streams.batches import batch_limits, split_batch
-from rewinddb.reql.streams.row_sources import Stream
+from rewinddb.reql.streams.stream_base import Stream
 
 
 class FeedCursor:

@@ -15,7 +15,7 @@ from rewinddb.reql.context.responses import ORDER_BY_LIMIT_FEED
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.ranking import OrderPrefix, PrefixUpdate, SliceOrder
 from rewinddb.reql.feeds.streams import FeedOptions, SharingFeed
-from rewinddb.reql.streams.row_sources import Rows
+from rewinddb.reql.streams.operations import Rows
 
 MAX_STEPS: Final = 1000  # for more changes at once, only the net result is reported
 

@@ -17,7 +17,7 @@ from rewinddb.reql.context.responses import ATOM_FEED, partial_body
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.shared_change import pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream
-from rewinddb.reql.streams.row_sources import Rows
+from rewinddb.reql.streams.operations import Rows
 
 
 @dataclass(slots=True, eq=False)

@@ -20,8 +20,8 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.feeds.row_feeds import squashed
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, apply_to_row
-from rewinddb.reql.runtime.values import TableSlice
-from rewinddb.reql.streams.row_sources import Operation, Rows
+from rewinddb.reql.runtime.stored_values import TableSlice
+from rewinddb.reql.streams.operations import Operation, Rows
 from rewinddb.reql.tables.stored_tables import IndexScan, TableScan
 
 MARGIN: Final = 16  # minimum spare entries beyond the limit, so that leaving rows need no reread

@@ -22,7 +22,7 @@ from rewinddb.reql.feeds.resume import ErasedChange, KeyOnlyChange, check_positi
 from rewinddb.reql.feeds.row_feeds import CHUNK_BYTES, PointFeed, RangeFeed, RowChangeFeed
 from rewinddb.reql.feeds.shared_change import SharedChange
 from rewinddb.reql.feeds.streams import FeedOptions, apply_to_row
-from rewinddb.reql.streams.row_sources import Rows
+from rewinddb.reql.streams.operations import Rows
 
 REPLAY_CHANGES: Final = 128  # between two yields
 NOT_REPLAYING: Final = (inf, inf)

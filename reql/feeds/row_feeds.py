@@ -18,8 +18,8 @@ from rewinddb.reql.feeds.backlog import Backlog
 from rewinddb.reql.feeds.channel import ChangeLink, Subscription
 from rewinddb.reql.feeds.shared_change import SharedChange, pair_text
 from rewinddb.reql.feeds.streams import FeedOptions, SharingFeed, apply_to_row
-from rewinddb.reql.streams.operations import RowReads, reads_of
-from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+from rewinddb.reql.streams.operations import Operation, RowReads, Rows, reads_of
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.tables.row_writer import is_changed
 
 CHUNK_BYTES: Final = 1 << 20

@@ -15,7 +15,8 @@ from rewinddb.reql.context.responses import ATOM_FEED, INCLUDES_STATES, SEQUENCE
 from rewinddb.reql.feeds.channel import ChangeLink, FeedGroup, Subscription
 from rewinddb.reql.feeds.hub import UNAVAILABLE
 from rewinddb.reql.feeds.positions import Position
-from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+from rewinddb.reql.streams.operations import Operation, Rows
+from rewinddb.reql.streams.stream_base import Stream
 
 MAX_SHARED_ELEMENTS: Final = 1000  # to which `concat_map` may expand one log entry
 

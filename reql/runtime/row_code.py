@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Any, Final
 
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.code_generator import RUNTIME_GLOBALS, Bailout, CannotGenerate, CodeGenerator
+from rewinddb.reql.runtime.code_generator import RUNTIME_GLOBALS, CannotGenerate, CodeGenerator
 from rewinddb.reql.syntax.nodes import Node
 
 MIN_ROWS: Final = 64  # rows a function must see to justify generating code, which takes a millisecond
@@ -196,18 +196,3 @@ def compile_source(generator: CodeGenerator, template: str, **parts: str) -> Any
     except SyntaxError:  # blocks are nested too deeply for Python
         raise CannotGenerate from None
     return names["run"]
-
-
-__all__ = [
-    "MIN_ROWS",
-    "ROWS_PER_YIELD",
-    "USE_FALLBACK",
-    "Bailout",
-    "CannotGenerate",
-    "RowCode",
-    "is_worth_generating",
-    "reduce_code",
-    "row_code",
-    "run_loop",
-    "yielding_slices",
-]  # fmt: skip

@@ -23,11 +23,9 @@ from rewinddb.reql.runtime.row_code import (
     run_loop,
     yielding_slices,
 )
-from rewinddb.reql.runtime.stored_values import Db, Grouped, Selection, SingleSelection, Table, TableSlice, Value
+from rewinddb.reql.runtime.stored_values import Db, SingleSelection, Table, TableSlice, Value
 from rewinddb.reql.syntax.nodes import NOTHING_CAPTURED, Captures, Node, producer_path
 from rewinddb.reql.syntax.registry import ALWAYS, fail_limit
-
-__all__ = ["Db", "Grouped", "Selection", "SingleSelection", "Table", "TableSlice", "Value"]
 
 DATUM_TYPES: Final = frozenset({type(None), bool, int, float, str, list, dict})
 """The Python types of data. Anything else is a Value (or MINVAL/MAXVAL)."""

@@ -11,7 +11,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import ReqlQueryLogicError
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.runtime.values import as_integer, as_number
-from rewinddb.reql.streams.row_sources import Stream
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, fitting_rows
 
 DEFAULT_BATCH_BYTES: Final = 1 << 20

@@ -9,9 +9,9 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlNonExistenceError
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import DATUM_TYPES, SingleSelection, Table, as_integer
+from rewinddb.reql.runtime.stored_values import SingleSelection, Table
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_integer
 from rewinddb.reql.streams.row_sources import (
-    Stream,
     as_selection,
     as_stream,
     grouped_value,
@@ -19,6 +19,7 @@ from rewinddb.reql.streams.row_sources import (
     is_sequence,
     over_groups,
 )
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import fail, fail_non_existence
 

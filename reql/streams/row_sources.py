@@ -11,63 +11,12 @@ from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import (
-    DATUM_TYPES,
-    Grouped,
-    Selection,
-    Table,
-    TableSlice,
-    as_datum,
-    check_array_size,
-    wrong_kind,
-)
-from rewinddb.reql.streams.operations import NO_ROWS, MapRows, Operation, RowOperation, Rows, Terminal
+from rewinddb.reql.runtime.stored_values import Grouped, Selection, Table, TableSlice
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_datum, check_array_size, wrong_kind
+from rewinddb.reql.streams.operations import NO_ROWS, Rows, Terminal
 from rewinddb.reql.streams.parallel_scan import read_all
-from rewinddb.reql.streams.stream_base import (
-    FIRST_CHUNK,
-    INFINITE_FEED_MESSAGE,
-    INFINITE_STREAM_MESSAGE,
-    MAX_CHUNK,
-    Stream,
-    check_batch_options,
-    check_group_count,
-)
+from rewinddb.reql.streams.stream_base import MAX_CHUNK, Stream, check_batch_options, check_group_count
 from rewinddb.reql.syntax.nodes import convert_at_path
-
-__all__ = [
-    "FIRST_CHUNK",
-    "INFINITE_FEED_MESSAGE",
-    "INFINITE_STREAM_MESSAGE",
-    "MAX_CHUNK",
-    "NO_ROWS",
-    "ArrayStream",
-    "CollectRows",
-    "IteratorStream",
-    "MapRows",
-    "Operation",
-    "PartialResultStream",
-    "RowOperation",
-    "Rows",
-    "Stream",
-    "Terminal",
-    "TextArrayStream",
-    "array_texts",
-    "as_selection",
-    "as_stream",
-    "check_batch_options",
-    "check_group_count",
-    "chunked",
-    "grouped_value",
-    "is_selection",
-    "is_sequence",
-    "materialize_if_array",
-    "over_groups",
-    "preserve_selection",
-    "run_terminal",
-    "slice_stream",
-    "to_list",
-    "ungrouped_stream",
-]  # fmt: skip
 
 
 class ArrayStream(Stream):

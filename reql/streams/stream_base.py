@@ -27,7 +27,7 @@ from rewinddb.reql.runtime.partial_decoding import (
     path_decoder,
 )
 from rewinddb.reql.runtime.read_paths import NO_FIELDS
-from rewinddb.reql.runtime.values import Value
+from rewinddb.reql.runtime.stored_values import Value
 from rewinddb.reql.streams.operations import Operation, Rows, reads_of
 from rewinddb.reql.streams.row_edits import edits_of
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize

@@ -16,8 +16,9 @@ from rewinddb.reql.planner.plan import RowFilter, ScannedTable
 from rewinddb.reql.planner.row_tests import passing_or_failing
 from rewinddb.reql.planner.scans import ScanRequest
 from rewinddb.reql.runtime.partial_decoding import MIN_LAZY_SCAN_BYTES
+from rewinddb.reql.streams.operations import Operation, Rows
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, PartScan
-from rewinddb.reql.streams.row_sources import Operation, Rows, Stream
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.tables.text_search import MIN_SEARCHED_ROWS, required_texts, rows_with
 
 

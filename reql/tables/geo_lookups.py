@@ -17,7 +17,8 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo.index import KeyRange, is_single_cell, ranges_of, shapes_of
-from rewinddb.reql.streams.row_sources import Rows, Stream
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.tables.stored_tables import StoredTable
 
 FIRST_RADIUS: Final = 10.0 / 6378137.0  # of get_nearest, in equatorial radii: 10 m on Earth

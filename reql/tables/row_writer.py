@@ -37,7 +37,8 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NeedsYield, TimeLimit
 from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.runtime.read_paths import tree_read
-from rewinddb.reql.runtime.values import Func, Table, begin_row
+from rewinddb.reql.runtime.stored_values import Table
+from rewinddb.reql.runtime.values import Func, begin_row
 from rewinddb.reql.tables.stored_tables import StoredTable
 
 RowUpdate = Callable[[Any], Any]

@@ -24,8 +24,10 @@ from rewinddb.reql.planner.plan import Order, RowFilter
 from rewinddb.reql.planner.reads import ALL_KEYS, FirstRowsRead, PlannedRead, RowList
 from rewinddb.reql.planner.scans import PlannedScan, ScanRequest
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.runtime.values import Table, TableSlice
-from rewinddb.reql.streams.row_sources import FIRST_CHUNK, MAX_CHUNK, IteratorStream, Rows, Stream, chunked
+from rewinddb.reql.runtime.stored_values import Table, TableSlice
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.row_sources import IteratorStream, chunked
+from rewinddb.reql.streams.stream_base import FIRST_CHUNK, MAX_CHUNK, Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.tables.filtered_scans import FilteredScan

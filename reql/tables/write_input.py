@@ -15,7 +15,8 @@ from contextlib import closing
 from rewinddb.model.json_size import min_json_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.streams.batches import DEFAULT_BATCH_BYTES
-from rewinddb.reql.streams.row_sources import Rows, Stream
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.stream_base import Stream
 
 
 def write_chunks(env: Env, stream: Stream, function_reads: bool = False) -> Iterator[Rows]:

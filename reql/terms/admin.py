@@ -11,7 +11,8 @@ from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all
-from rewinddb.reql.runtime.values import Db, as_datum, as_db, as_string, as_table, check_array_size
+from rewinddb.reql.runtime.stored_values import Db
+from rewinddb.reql.runtime.values import as_datum, as_db, as_string, as_table, check_array_size
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import NEVER, term, unevaluated

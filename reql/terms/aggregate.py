@@ -16,28 +16,11 @@ from rewinddb.model.pseudo_binary import binary_size
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order
 from rewinddb.reql.runtime.read_paths import NO_FIELDS
-from rewinddb.reql.runtime.values import (
-    Func,
-    SingleSelection,
-    Table,
-    TableSlice,
-    as_datum,
-    as_func,
-    as_string,
-    as_table,
-    wrong_type,
-)
-from rewinddb.reql.streams.row_sources import (
-    NO_ROWS,
-    CollectRows,
-    Rows,
-    Stream,
-    Terminal,
-    as_rows,
-    as_stream,
-    run_terminal,
-)
-from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.runtime.stored_values import SingleSelection, Table, TableSlice
+from rewinddb.reql.runtime.values import Func, as_datum, as_func, as_string, as_table, wrong_type
+from rewinddb.reql.streams.operations import NO_ROWS, Rows, Terminal
+from rewinddb.reql.streams.row_sources import CollectRows, as_rows, as_stream, run_terminal
+from rewinddb.reql.streams.stream_base import Stream, check_batch_options
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import fail, fail_non_existence, term

@@ -16,9 +16,11 @@ from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import Grouped, as_datum, check_array_size, wrong_kind
+from rewinddb.reql.runtime.stored_values import Grouped
+from rewinddb.reql.runtime.values import as_datum, check_array_size, wrong_kind
+from rewinddb.reql.streams.operations import RowOperation, Rows
 from rewinddb.reql.streams.positional_access import resolve_index
-from rewinddb.reql.streams.row_sources import RowOperation, Rows, as_stream, grouped_value, preserve_selection, to_list
+from rewinddb.reql.streams.row_sources import as_stream, grouped_value, preserve_selection, to_list
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_argument, producer_path
 from rewinddb.reql.syntax.registry import TermSpec, fail, fail_non_existence, special, term

@@ -32,9 +32,10 @@ from rewinddb.reql.feeds.resume import require_history
 from rewinddb.reql.feeds.row_feeds import PointFeed, RangeFeed
 from rewinddb.reql.feeds.sharing import SharedPart
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream, PolledFeed, apply_to_row
-from rewinddb.reql.runtime.stored_values import Db
-from rewinddb.reql.runtime.values import SingleSelection, as_bool, as_datum, as_integer, as_number, as_string
-from rewinddb.reql.streams.row_sources import Stream, as_stream, slice_stream
+from rewinddb.reql.runtime.stored_values import Db, SingleSelection
+from rewinddb.reql.runtime.values import as_bool, as_datum, as_integer, as_number, as_string
+from rewinddb.reql.streams.row_sources import as_stream, slice_stream
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, SINGLE_SERVER, TermSpec, fail, special

@@ -13,7 +13,8 @@ from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all
-from rewinddb.reql.runtime.values import Db, SingleSelection, Table, as_bool, as_datum, as_integer, as_string, as_table
+from rewinddb.reql.runtime.stored_values import Db, SingleSelection, Table
+from rewinddb.reql.runtime.values import as_bool, as_datum, as_integer, as_string, as_table
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import NEVER, fail, term

@@ -24,11 +24,10 @@ from rewinddb.reql.compilation.call_runners import has_spread
 from rewinddb.reql.compilation.compiler import Compiler, make_func
 from rewinddb.reql.context.env import NO_ENV, Env
 from rewinddb.reql.runtime.read_paths import tree_read
+from rewinddb.reql.runtime.stored_values import SingleSelection, Value
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
-    SingleSelection,
-    Value,
     as_array,
     as_bool,
     as_datum,

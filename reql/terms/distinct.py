@@ -12,18 +12,11 @@ from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.keys import after_prefix, key_end, key_range
 from rewinddb.model.pacing import sort_stepwise, stepwise
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import Table, TableSlice, as_string, check_array_size
-from rewinddb.reql.streams.row_sources import (
-    MAX_CHUNK,
-    MapRows,
-    RowOperation,
-    Rows,
-    Stream,
-    Terminal,
-    run_terminal,
-    slice_stream,
-    ungrouped_stream,
-)
+from rewinddb.reql.runtime.stored_values import Table, TableSlice
+from rewinddb.reql.runtime.values import as_string, check_array_size
+from rewinddb.reql.streams.operations import MapRows, RowOperation, Rows, Terminal
+from rewinddb.reql.streams.row_sources import run_terminal, slice_stream, ungrouped_stream
+from rewinddb.reql.streams.stream_base import MAX_CHUNK, Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import fail, term
 from rewinddb.reql.syntax.traits import INLINABLE, PROPAGATES_ROWS, SIZE_OF_FIRST

@@ -23,16 +23,8 @@ from rewinddb.reql.runtime.code_generator import (
     emitter,
     is_literal,
 )
-from rewinddb.reql.runtime.values import (
-    SingleSelection,
-    as_array,
-    as_bool,
-    as_datum,
-    as_integer,
-    as_number,
-    as_string,
-    yielding_rows,
-)
+from rewinddb.reql.runtime.stored_values import SingleSelection
+from rewinddb.reql.runtime.values import as_array, as_bool, as_datum, as_integer, as_number, as_string, yielding_rows
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node
 from rewinddb.reql.syntax.registry import TERMS, unevaluated

@@ -22,7 +22,8 @@ from rewinddb.reql.planner.conditions import FieldPath, field_path
 from rewinddb.reql.planner.error_free import ANY_SHAPE, RowShape
 from rewinddb.reql.planner.key_sets import MAX_CASES, SCALAR_KEYS, KeySets
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
-from rewinddb.reql.streams.row_sources import Operation, Stream
+from rewinddb.reql.streams.operations import Operation
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.tables.stored_tables import IndexLookup, IndexScan, PrimaryKeyLookup, TableScan
 from rewinddb.reql.terms.obj_or_seq import FILTER, SKIP_MAP, ForEachObject

@@ -14,16 +14,8 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.conditions import Subject, bind, field_subject, function_subject
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.read_paths import fields_read
-from rewinddb.reql.runtime.values import (
-    DATUM_TYPES,
-    Func,
-    NativeFunc,
-    SingleSelection,
-    Value,
-    as_datum,
-    wrong_kind,
-    yielding_rows,
-)
+from rewinddb.reql.runtime.stored_values import SingleSelection, Value
+from rewinddb.reql.runtime.values import DATUM_TYPES, Func, NativeFunc, as_datum, wrong_kind, yielding_rows
 from rewinddb.reql.syntax.registry import fail
 
 ABSENT: Final = object()

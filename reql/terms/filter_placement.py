@@ -4,7 +4,8 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Plan, RowFilter
 from rewinddb.reql.planner.pushdown import ImpliedFilter, Origin, kept_origin, left_origin
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.streams.row_sources import Operation, Stream
+from rewinddb.reql.streams.operations import Operation
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.tables.filtered_scans import PlannerFilter
 from rewinddb.reql.tables.stored_tables import IndexLookup, PrimaryKeyLookup, RangeScan
 

@@ -8,7 +8,9 @@ from rewinddb.model.index_function import Fields
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.values import Func, as_datum, as_func, yielding_rows
-from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.row_sources import as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import fail, term
 from rewinddb.reql.syntax.traits import FORBIDS_WRITES, INLINABLE, PROPAGATES_ROWS

@@ -8,7 +8,8 @@ from rewinddb.model.errors import ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
 from rewinddb.reql.context.atomic import all_or_abort
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import Func, SingleSelection, as_datum, as_func_or_constant
+from rewinddb.reql.runtime.stored_values import SingleSelection
+from rewinddb.reql.runtime.values import Func, as_datum, as_func_or_constant
 from rewinddb.reql.streams.row_sources import as_stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, term

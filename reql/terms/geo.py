@@ -15,9 +15,8 @@ from rewinddb.model.pseudo_geometry import validated
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
+from rewinddb.reql.runtime.stored_values import Selection, Table
 from rewinddb.reql.runtime.values import (
-    Selection,
-    Table,
     as_bool,
     as_datum,
     as_integer,

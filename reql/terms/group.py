@@ -14,18 +14,11 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.partial_decoding import PartialRows, decode_all, decoder
 from rewinddb.reql.runtime.read_paths import fields_read
-from rewinddb.reql.runtime.values import (
-    Func,
-    Table,
-    TableSlice,
-    as_bool,
-    as_string,
-    as_table,
-    check_array_size,
-    wrong_kind,
-)
-from rewinddb.reql.streams.row_sources import Operation, Rows, Stream, as_stream, grouped_value
-from rewinddb.reql.streams.stream_base import check_group_count
+from rewinddb.reql.runtime.stored_values import Table, TableSlice
+from rewinddb.reql.runtime.values import Func, as_bool, as_string, as_table, check_array_size, wrong_kind
+from rewinddb.reql.streams.operations import Operation, Rows
+from rewinddb.reql.streams.row_sources import as_stream, grouped_value
+from rewinddb.reql.streams.stream_base import Stream, check_group_count
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import fail, term, unevaluated

@@ -23,7 +23,8 @@ from rewinddb.reql.runtime.values import (
     as_string,
     check_array_size,
 )
-from rewinddb.reql.streams.row_sources import Rows, Stream
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import NEVER, fail, term
 from rewinddb.reql.syntax.traits import MAY_BE_SLOW, NEEDS_LEADER, RUNS_ONCE

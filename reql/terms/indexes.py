@@ -20,7 +20,8 @@ from rewinddb.model.table_definition import encoded_function, lifted_warnings
 from rewinddb.reql.compilation.index_functions import compile_function
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config
-from rewinddb.reql.runtime.values import Func, SingleSelection, Table, as_bool, as_datum, as_func, as_string, as_table
+from rewinddb.reql.runtime.stored_values import SingleSelection, Table
+from rewinddb.reql.runtime.values import Func, as_bool, as_datum, as_func, as_string, as_table
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import RawWithPath, convert_argument
 from rewinddb.reql.syntax.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term

@@ -16,9 +16,9 @@ from rewinddb.reql.planner.estimates import row_count
 from rewinddb.reql.planner.join_lookup import JoinLookup
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
+from rewinddb.reql.runtime.stored_values import Grouped
 from rewinddb.reql.runtime.values import (
     Func,
-    Grouped,
     NativeFunc,
     as_bool,
     as_func_or_constant,
@@ -26,14 +26,9 @@ from rewinddb.reql.runtime.values import (
     as_table,
     yielding_rows,
 )
-from rewinddb.reql.streams.operations import RowReads, reads_of
+from rewinddb.reql.streams.operations import Operation, RowOperation, RowReads, Rows, reads_of
 from rewinddb.reql.streams.row_sources import (
-    MAX_CHUNK,
     IteratorStream,
-    Operation,
-    RowOperation,
-    Rows,
-    Stream,
     as_rows,
     as_stream,
     chunked,
@@ -42,6 +37,7 @@ from rewinddb.reql.streams.row_sources import (
     to_list,
     ungrouped_stream,
 )
+from rewinddb.reql.streams.stream_base import MAX_CHUNK, Stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_argument, convert_at_path

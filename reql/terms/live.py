@@ -16,8 +16,10 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.query_stats import rows_in
 from rewinddb.reql.planner.text_advice import default_db_name
-from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_datum
-from rewinddb.reql.streams.row_sources import Stream, as_stream, is_sequence
+from rewinddb.reql.runtime.stored_values import Grouped
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_datum
+from rewinddb.reql.streams.row_sources import as_stream, is_sequence
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node

@@ -39,21 +39,18 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.read_paths import NO_FIELDS, fields_read
 from rewinddb.reql.runtime.row_code import is_worth_generating, row_code, run_loop
+from rewinddb.reql.runtime.stored_values import Grouped, SingleSelection
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
-    Grouped,
     NativeFunc,
-    SingleSelection,
     as_array,
     as_bool,
     as_datum,
     describe_short,
     yielding_rows,
 )
-from rewinddb.reql.streams.operations import RowEdit
+from rewinddb.reql.streams.operations import Operation, RowEdit, Rows
 from rewinddb.reql.streams.row_sources import (
-    Operation,
-    Rows,
     as_stream,
     is_sequence,
     materialize_if_array,

@@ -14,12 +14,10 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.read_paths import path_after
+from rewinddb.reql.runtime.stored_values import Grouped, SingleSelection, Value
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
-    Grouped,
-    SingleSelection,
-    Value,
     as_array,
     as_bool,
     as_datum,

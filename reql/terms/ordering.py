@@ -15,19 +15,19 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order, Plan
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.runtime.partial_decoding import decoder
-from rewinddb.reql.runtime.values import Selection, Table, TableSlice, as_string, check_array_size
+from rewinddb.reql.runtime.stored_values import Selection, Table, TableSlice
+from rewinddb.reql.runtime.values import as_string, check_array_size
+from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, read_all
 from rewinddb.reql.streams.row_sources import (
     ArrayStream,
-    Rows,
-    Stream,
     TextArrayStream,
     grouped_value,
     over_groups,
     slice_stream,
     ungrouped_stream,
 )
-from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.streams.stream_base import Stream, check_batch_options
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_at_path
 from rewinddb.reql.syntax.registry import NEVER, TERMS, fail, fail_limit, special

@@ -9,7 +9,8 @@ from rewinddb.model.errors import Path
 from rewinddb.model.name_uuid import uuid_of
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import Selection, as_bool, as_integer, as_number, as_string, check_array_size
+from rewinddb.reql.runtime.stored_values import Selection
+from rewinddb.reql.runtime.values import as_bool, as_integer, as_number, as_string, check_array_size
 from rewinddb.reql.streams.row_sources import ArrayStream, as_selection, as_stream, is_selection
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node

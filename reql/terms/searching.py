@@ -12,8 +12,9 @@ from rewinddb.reql.runtime.read_paths import fields_read
 from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
 from rewinddb.reql.runtime.value_sets import has_value, search
 from rewinddb.reql.runtime.values import Func, as_bool, as_datum, yielding_rows
-from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, materialize_if_array, ungrouped_stream
-from rewinddb.reql.streams.stream_base import check_batch_options
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.row_sources import as_rows, materialize_if_array, ungrouped_stream
+from rewinddb.reql.streams.stream_base import Stream, check_batch_options
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import term

@@ -16,19 +16,8 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.runtime.read_paths import path_after
-from rewinddb.reql.runtime.values import (
-    Db,
-    Selection,
-    SingleSelection,
-    Table,
-    TableSlice,
-    as_datum,
-    as_db,
-    as_slice,
-    as_string,
-    as_table,
-    describe_short,
-)
+from rewinddb.reql.runtime.stored_values import Db, Selection, SingleSelection, Table, TableSlice
+from rewinddb.reql.runtime.values import as_datum, as_db, as_slice, as_string, as_table, describe_short
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Consumer, Node, convert_argument, convert_at_path
 from rewinddb.reql.syntax.registry import (

@@ -16,10 +16,10 @@ from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.runtime.read_paths import fields_read, paths_read
 from rewinddb.reql.runtime.row_code import ROWS_PER_YIELD
+from rewinddb.reql.runtime.stored_values import Grouped
 from rewinddb.reql.runtime.values import (
     ConstantFunc,
     Func,
-    Grouped,
     NativeFunc,
     as_array,
     as_bool,
@@ -29,12 +29,8 @@ from rewinddb.reql.runtime.values import (
     wrong_kind,
     yielding_rows,
 )
+from rewinddb.reql.streams.operations import MapRows, Operation, Rows
 from rewinddb.reql.streams.row_sources import (
-    MAX_CHUNK,
-    MapRows,
-    Operation,
-    Rows,
-    Stream,
     as_rows,
     as_stream,
     materialize_if_array,
@@ -42,6 +38,7 @@ from rewinddb.reql.streams.row_sources import (
     preserve_selection,
     ungrouped_stream,
 )
+from rewinddb.reql.streams.stream_base import MAX_CHUNK, Stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import is_func

@@ -6,9 +6,12 @@ Skipped rows of a stored table are never decoded.
 from typing import Any
 
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import SingleSelection, Value, as_integer
+from rewinddb.reql.runtime.stored_values import SingleSelection, Value
+from rewinddb.reql.runtime.values import as_integer
+from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.positional_access import as_small_integer, nth, slice_datum
-from rewinddb.reql.streams.row_sources import Rows, Stream, as_rows, is_sequence, preserve_selection, ungrouped_stream
+from rewinddb.reql.streams.row_sources import as_rows, is_sequence, preserve_selection, ungrouped_stream
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import fail, term

@@ -13,7 +13,7 @@ from rewinddb.model.errors import ReqlError, ReqlNonExistenceError
 from rewinddb.model.pacing import MaybeYield, sort_stepwise, stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.values import Func
-from rewinddb.reql.streams.row_sources import Rows
+from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, SINGLE_SERVER, fail

@@ -13,20 +13,10 @@ from rewinddb.model.rethinkdb.pretty_query import term_text
 from rewinddb.model.table_definition import DEFAULT_SETTINGS, GapPeriod, TableDefinition, dumped_fields
 from rewinddb.model.utf8 import decode_utf8
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import (
-    Db,
-    Func,
-    Grouped,
-    Selection,
-    SingleSelection,
-    Table,
-    TableSlice,
-    Value,
-    as_datum,
-    as_string,
-    check_array_size,
-)
-from rewinddb.reql.streams.row_sources import Stream, as_stream, is_sequence, to_list
+from rewinddb.reql.runtime.stored_values import Db, Grouped, Selection, SingleSelection, Table, TableSlice, Value
+from rewinddb.reql.runtime.values import Func, as_datum, as_string, check_array_size
+from rewinddb.reql.streams.row_sources import as_stream, is_sequence, to_list
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import ROOT_TERMS, TERMS, fail, term
 from rewinddb.reql.syntax.traits import (

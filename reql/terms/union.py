@@ -9,16 +9,17 @@ from rewinddb.model.errors import Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.values import DATUM_TYPES, Grouped, as_array
+from rewinddb.reql.runtime.stored_values import Grouped
+from rewinddb.reql.runtime.values import DATUM_TYPES, as_array
+from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.row_sources import (
-    Rows,
-    Stream,
     as_rows,
     grouped_value,
     materialize_if_array,
     over_groups,
     ungrouped_stream,
 )
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_argument, convert_at_path

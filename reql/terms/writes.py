@@ -19,20 +19,19 @@ from rewinddb.reql.context.atomic import abort_if_atomic, all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config, require_table
 from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
+from rewinddb.reql.runtime.stored_values import Grouped, SingleSelection, Table
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
-    Grouped,
     NativeFunc,
-    SingleSelection,
-    Table,
     as_bool,
     as_datum,
     as_func_or_constant,
     as_string,
     as_table,
 )
-from rewinddb.reql.streams.row_sources import MAX_CHUNK, as_selection, grouped_value, over_groups, ungrouped_stream
+from rewinddb.reql.streams.row_sources import as_selection, grouped_value, over_groups, ungrouped_stream
+from rewinddb.reql.streams.stream_base import MAX_CHUNK
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, convert_at_path, convert_value, producer_path
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, NEVER, TERMS, TermSpec, fail, special, term

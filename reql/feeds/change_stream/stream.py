@@ -21,7 +21,8 @@ from rewinddb.reql.feeds.resume import check_cluster, check_erased_keys, check_r
 from rewinddb.reql.feeds.streams import FeedOptions, FeedStream
 from rewinddb.reql.feeds.table_log import check_retained
 from rewinddb.reql.runtime.stored_values import Db
-from rewinddb.reql.streams.row_sources import Rows, Stream
+from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.stream_base import Stream
 
 CHUNK_EVENTS: Final = 256
 CHUNK_BYTES: Final = 256 << 10

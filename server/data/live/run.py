@@ -13,7 +13,7 @@ from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.query_stats import Call
 from rewinddb.reql.context.responses import DoneCallback, Interrupted, QueryAborted
 from rewinddb.reql.feeds.shared_change import RowChange
-from rewinddb.reql.runtime.values import Table
+from rewinddb.reql.runtime.stored_values import Table
 from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.server.data.live.dependencies import Dependency
 from rewinddb.server.data.live.query import LiveLimits, LiveQuery
