@@ -5,7 +5,6 @@ flushes.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
 
 from rewinddb.consensus.logstore import LogStore
@@ -23,33 +22,33 @@ class LogDeleted(RewindError):
     """Unlike other fatal errors, it calls for a clean stop."""
 
 
-@dataclass(eq=False, repr=False)
 class DeletedLogMonitor:
     """`tick` must be called every second, and at the beginning of a clean stop."""
 
-    directory: DataDirectory
-    store: LogStore
-    replica: Replica
-    on_fatal: Callable[[Exception], None]
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, directory: DataDirectory, store: LogStore, replica: Replica, on_fatal: Callable[[Exception], None]
+    ) -> None:
+        self._directory = directory
+        self._store = store
+        self._replica = replica
+        self._on_fatal = on_fatal
         self._has_noticed = False
 
     def tick(self) -> None:
-        store = self.store
+        store = self._store
         deleted = deleted_segments(store.directory, store.segments, store.first_index())
         if not deleted:
             return
         try:
-            self.directory.check()
+            self._directory.check()
         except FolderGone:
             return  # `DiskSpaceMonitor` reports that, and nothing must be created in its place
         if deleted[-1] is store.segments[-1]:
             store.recreate_open_segment()
         if not self._has_noticed:
             self._has_noticed = True
-            self.replica.admission.set_refusal(self, REFUSAL)
-            self.on_fatal(
+            self._replica.admission.set_refusal(self, REFUSAL)
+            self._on_fatal(
                 LogDeleted(
                     f"The write-ahead log in {store.directory} has lost {plural(len(deleted), 'file')}, beginning "
                     f"with {deleted[0].path.name}. These files hold data, and must never be deleted.",
@@ -60,4 +59,4 @@ class DeletedLogMonitor:
     def finish(self, flushed_index: int) -> None:
         """Call when the log is closed. Raises OSError."""
         if self._has_noticed:
-            remove_before_gap(OsFiles(), self.store.segments, flushed_index)
+            remove_before_gap(OsFiles(), self._store.segments, flushed_index)

@@ -7,7 +7,6 @@ proposal. The index only names candidates. Nothing is remembered, so a new leade
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from time import thread_time
 from typing import Final
 
@@ -34,7 +33,6 @@ BATCH_S: Final = 0.005  # a batch cannot yield until it is proposed
 MAX_LISTED: Final = 10  # tables in the description of an issue
 
 
-@dataclass(eq=False, repr=False)
 class RowExpiry:
     """Visits the tables in turns, one batch at a time.
 
@@ -42,14 +40,15 @@ class RowExpiry:
         now_ms: The time up to which rows are due.
     """
 
-    data: Replica
-    fibers: FiberPool
-    disk: Disk
-    now_ms: Callable[[], int]
-    rows_per_second: int
-
-    def __post_init__(self) -> None:
-        self._batch_rows = min(BATCH_ROWS, self.rows_per_second)
+    def __init__(
+        self, data: Replica, fibers: FiberPool, disk: Disk, now_ms: Callable[[], int], rows_per_second: int
+    ) -> None:
+        self._data = data
+        self._fibers = fibers
+        self._disk = disk
+        self._now_ms = now_ms
+        self._rows_per_second = rows_per_second
+        self._batch_rows = min(BATCH_ROWS, rows_per_second)
         self._revision = -1
         self._tables: deque[int] = deque()  # those that expire rows as of `_revision`, the next to visit first
         self._queue: dict[int, WritingQuery | None] = {}  # by table ID, with the query that has not caught up yet
@@ -58,14 +57,14 @@ class RowExpiry:
 
     def tick(self) -> None:
         """Call every second."""
-        if not self.data.can_write():
+        if not self._data.can_write():
             return
-        self._update_tables(self.data.catalog)
+        self._update_tables(self._data.catalog)
         for _ in range(min(TABLES_PER_TICK, len(self._tables))):
             self._queue.setdefault(self._tables[0])
             self._tables.rotate(-1)
         if self._queue:
-            self._task.start(self.fibers.run_task, self._run)
+            self._task.start(self._fibers.run_task, self._run)
 
     def _update_tables(self, catalog: Catalog) -> None:
         if self._revision != catalog.revision:
@@ -76,38 +75,38 @@ class RowExpiry:
 
     def _run(self) -> None:
         try:
-            while self._queue and self.data.can_write() and not self.data.admission.is_held:
+            while self._queue and self._data.can_write() and not self._data.admission.is_held:
                 table_id = next(iter(self._queue))
                 try:
                     self._visit(table_id, self._queue.pop(table_id))
                 except TableDropped:
                     continue
                 except (ReqlError, RewindError) as error:
-                    if self.data.can_write() and self._last_error != error.message:  # it may repeat every second
+                    if self._data.can_write() and self._last_error != error.message:  # it may repeat every second
                         log.warning("row expiry is delayed: %s", error.message)
                     self._last_error = error.message
-                self.fibers.maybe_yield()
+                self._fibers.maybe_yield()
         finally:
             self._queue.clear()
 
     def _visit(self, table_id: int, query: WritingQuery | None) -> None:
         """Deletes one batch, and queues the table again if more rows may be due."""
-        data, table = self.data, self.data.catalog.tables.get(table_id)
+        data, table = self._data, self._data.catalog.tables.get(table_id)
         expiry = None if table is None else constraints_of(table).expiry
         if table is None or expiry is None or expiry.paused or not data.index_ready(expiry.index_id):
             return
         options = table.options
-        low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self.now_ms() / 1000))
+        low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self._now_ms() / 1000))
         found = data.scan_index_chunk(expiry.index_id, low, high, self._batch_rows)[1]
         if not found:
             return
         keys = list(dict.fromkeys(found))
         query = query or WritingQuery(EXPIRY_USER, "", f"expiry of {data.catalog.name_of(table)}")
         if (
-            self.disk.is_slow
-            and (load := self.disk.plan_rows(table_id, keys, is_view=False, is_write=True)) is not None
+            self._disk.is_slow
+            and (load := self._disk.plan_rows(table_id, keys, is_view=False, is_write=True)) is not None
         ):
-            self.fibers.wait_for(load)
+            self._fibers.wait_for(load)
         batch = data.writing(table_id, query)
         if data.catalog.tables.get(table_id) is not table or table.options is not options or data.is_altered(table_id):
             return
@@ -119,7 +118,7 @@ class RowExpiry:
             data.confirm()  # until the writes that saved these rows are applied, the index names them again
         if len(found) == self._batch_rows or not is_complete:
             self._queue[table_id] = query
-        self.fibers.sleep(len(batch.rows) / self.rows_per_second)
+        self._fibers.sleep(len(batch.rows) / self._rows_per_second)
 
     def _delete_due(
         self, batch: RowBatch, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
@@ -129,9 +128,9 @@ class RowExpiry:
         decode = function.decoder(function.fields)
         size, budget = 0, CpuBudget(BATCH_S, thread_time)
         for key in keys:
-            if batch.rows and (size >= BATCH_BYTES or budget.is_spent(self.fibers.run_s())):
+            if batch.rows and (size >= BATCH_BYTES or budget.is_spent(self._fibers.run_s())):
                 return False
-            row = self.data.get_pending(table.table_id, key)
+            row = self._data.get_pending(table.table_id, key)
             if row is not None and any(low <= time < high for time in function.keys_of(decode([row]))[0]):
                 batch.put(key, row, None)
                 size += len(row)

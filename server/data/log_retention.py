@@ -2,7 +2,6 @@
 
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
 
@@ -74,7 +73,6 @@ class _Lagging(NamedTuple):
     advanced_s: float
 
 
-@dataclass(eq=False, repr=False)
 class AdvancingMembers:
     """Retains any amount of log for the members that are working off a backlog. Call `tick` every second.
 
@@ -86,24 +84,25 @@ class AdvancingMembers:
         matches: Returns the last entry of each other member, or nothing unless this server leads.
     """
 
-    retention: LogRetention
-    far_bytes: int
-    matches: Callable[[], Mapping[int, int]]
-    seconds: MonotonicClock
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, retention: LogRetention, far_bytes: int, matches: Callable[[], Mapping[int, int]], seconds: MonotonicClock
+    ) -> None:
+        self._retention = retention
+        self._far_bytes = far_bytes
+        self._matches = matches
+        self._seconds = seconds
         self._lagging: dict[int, _Lagging] = {}
 
     def tick(self) -> None:
         known, self._lagging = self._lagging, {}
-        near_index = self.retention.newest(self.far_bytes) or 0
-        for member, match in self.matches().items():
+        near_index = self._retention.newest(self._far_bytes) or 0
+        for member, match in self._matches().items():
             if match + 1 < near_index:
                 before = known.get(member, _Lagging(match, -inf))
-                self._lagging[member] = _Lagging(match, self.seconds()) if match > before.match else before
+                self._lagging[member] = _Lagging(match, self._seconds()) if match > before.match else before
 
     def first_index(self) -> int | None:
         """Returns the first entry to retain, or None."""
         self.tick()
-        since_s = self.seconds() - MAX_STANDSTILL_S
+        since_s = self._seconds() - MAX_STANDSTILL_S
         return min((one.match + 1 for one in self._lagging.values() if one.advanced_s > since_s), default=None)

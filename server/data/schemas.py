@@ -6,7 +6,6 @@ against it. Until then it is a candidate, which refuses nothing, but notes the w
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import Final
@@ -71,33 +70,33 @@ class _SchemaCheck:
         """It has none."""
 
 
-@dataclass(eq=False, repr=False)
 class Schemas:
     """A `ConstraintKind`."""
 
     option = SCHEMA
 
-    leader: Leader
-    rows: LiveRows
-    pending: PendingWrites
-    fibers: FiberWaiter
-    transactions: Transactions
-
-    def __post_init__(self) -> None:
+    def __init__(
+        self, leader: Leader, rows: LiveRows, pending: PendingWrites, fibers: FiberWaiter, transactions: Transactions
+    ) -> None:
+        self._leader = leader
+        self._rows = rows
+        self._pending = pending
+        self._fibers = fibers
+        self._transactions = transactions
         self._checks: dict[int, tuple[object, _SchemaCheck]] = {}  # with the option that each was compiled from
 
     def wait_until_ready(self, table_id: int) -> None:
         """A schema needs nothing that has to be built."""
 
     def row_check(self, table_id: int) -> _SchemaCheck | None:
-        table = self.rows.catalog.tables.get(table_id)
-        if table_id not in self.leader.leadership.schema_candidates:
+        table = self._rows.catalog.tables.get(table_id)
+        if table_id not in self._leader.leadership.schema_candidates:
             return self._compiled(table_id, table and table.options.get(SCHEMA))
-        newest = self.pending.catalog.tables.get(table_id)
+        newest = self._pending.catalog.tables.get(table_id)
         check = self._compiled(table_id, newest and newest.options.get(SCHEMA))
-        candidates = self.leader.leadership.schema_candidates[table_id]
+        candidates = self._leader.leadership.schema_candidates[table_id]
         if not candidates and newest is table:
-            del self.leader.leadership.schema_candidates[table_id]
+            del self._leader.leadership.schema_candidates[table_id]
         return _SchemaCheck(None if check is None else check.schema, candidates)
 
     def _compiled(self, table_id: int, text: object) -> _SchemaCheck | None:
@@ -105,7 +104,7 @@ class Schemas:
             return None
         known = self._checks.get(table_id)
         if known is None or known[0] is not text:
-            tables = self.rows.catalog.tables
+            tables = self._rows.catalog.tables
             self._checks = {one: kept for one, kept in self._checks.items() if one in tables}
             known = self._checks[table_id] = text, _SchemaCheck(compile_schema(str(text)))
         return known[1]
@@ -123,28 +122,28 @@ class Schemas:
     def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:
         """See `Administration.verifying_schema`."""
         candidate = SchemaCandidate(compile_schema(text))
-        candidates = self.leader.leadership.schema_candidates.setdefault(table_id, [])
+        candidates = self._leader.leadership.schema_candidates.setdefault(table_id, [])
         candidates.append(candidate)
         try:
             # An atomic query may be past its checks already. This makes it start again.
-            self.transactions.before_write([AlterTable(table_id, {})])
-            self.leader.confirm()
-            with closing(self.rows.view()) as view:
-                _refuse(find_mismatches(view, table_id, candidate.schema, self.fibers.maybe_yield))
+            self._transactions.before_write([AlterTable(table_id, {})])
+            self._leader.confirm()
+            with closing(self._rows.view()) as view:
+                _refuse(find_mismatches(view, table_id, candidate.schema, self._fibers.maybe_yield))
             yield partial(self._effects, table_id, candidate)
         finally:
             candidates.remove(candidate)
 
     def _effects(self, table_id: int, candidate: SchemaCandidate) -> list[Effect]:
-        if candidate not in self.leader.leadership.schema_candidates.get(table_id, ()):
+        if candidate not in self._leader.leadership.schema_candidates.get(table_id, ()):
             raise ReqlOpFailedError(
                 "The schema was not set: the leader changed while its rows were checked.  Try again."
             )
         if len(candidate.noted) > MAX_NOTED:
             _refuse(candidate.noted)
-        newest = ((key, self.pending.get(table_id, key)) for key in candidate.noted)  # a write may have been abandoned
+        newest = ((key, self._pending.get(table_id, key)) for key in candidate.noted)  # a write may have been abandoned
         _refuse({key: problem for key, row in newest if row and (problem := candidate.schema.problem(row))})
-        return schema_effects(self.rows.catalog.tables[table_id], candidate.schema.text)
+        return schema_effects(self._rows.catalog.tables[table_id], candidate.schema.text)
 
 
 def find_mismatches(rows: RowReader, table_id: int, schema: RowSchema, maybe_yield: Callable[[], object]) -> Mismatches:

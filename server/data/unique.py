@@ -8,7 +8,6 @@ newest version decides.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
@@ -211,51 +210,51 @@ def _holders(first_in: Callable[[bytes, bytes], Sequence[bytes]], encoded: bytes
         low = after_prefix(encoded + found[0])
 
 
-@dataclass(eq=False, repr=False)
 class UniqueIndexes:
     """A `ConstraintKind`. After a restore or a failover, the server may have to build its indexes first."""
 
     option = UNIQUE
 
-    leader: Leader
-    rows: LiveRows
-    pending: PendingWrites
-    fibers: FiberWaiter
+    def __init__(self, leader: Leader, rows: LiveRows, pending: PendingWrites, fibers: FiberWaiter) -> None:
+        self._leader = leader
+        self._rows = rows
+        self._pending = pending
+        self._fibers = fibers
 
     def _of(self, table_id: int) -> _PendingKeys | None:
-        tables = self.rows.catalog.tables
+        tables = self._rows.catalog.tables
         table = tables.get(table_id)
         if table is None or not table.options.get(UNIQUE):
             return None
-        known: _PendingKeys | None = self.leader.leadership.unique_keys.get(table_id)
+        known: _PendingKeys | None = self._leader.leadership.unique_keys.get(table_id)
         if known is None or known.enforced.options is not table.options:
-            leadership = self.leader.leadership
+            leadership = self._leader.leadership
             leadership.unique_keys = {one: kept for one, kept in leadership.unique_keys.items() if one in tables}
-            known = leadership.unique_keys[table_id] = _PendingKeys(EnforcedIndexes(table), self.pending)
+            known = leadership.unique_keys[table_id] = _PendingKeys(EnforcedIndexes(table), self._pending)
         return known if known.enforced.indexes else None
 
     def _is_ready(self, table_id: int) -> bool:
         known = self._of(table_id)
-        return known is None or all(map(self.rows.index_ready, known.enforced.indexes))
+        return known is None or all(map(self._rows.index_ready, known.enforced.indexes))
 
     def wait_until_ready(self, table_id: int) -> None:
         """Waits for a limited time."""
         for _ in range(round(BUILD_WAIT_S / POLL_S)):
             if self._is_ready(table_id):
                 return
-            pause(self.fibers, POLL_S)
+            pause(self._fibers, POLL_S)
 
     def row_check(self, table_id: int) -> UniqueCheck | None:
         """None if there is nothing to check. Raises ReqlOpFailedError if an index is not built yet."""
         known = self._of(table_id)
         if known is None:
             return None
-        if not all(map(self.rows.index_ready, known.enforced.indexes)):
+        if not all(map(self._rows.index_ready, known.enforced.indexes)):
             raise ReqlOpFailedError(
                 f"Table `{known.enforced.table.name}` cannot be written until this server has built its unique "
                 "indexes.  `index_wait` waits for that."
             )
-        return UniqueCheck(known, self.rows, self.pending)
+        return UniqueCheck(known, self._rows, self._pending)
 
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         """A `CommitCheck`. It sees only the final rows of an atomic query, which may therefore swap their keys."""
