@@ -122,6 +122,10 @@ def term(
     return declare
 
 
+catalog_term: Final = partial(term, determinism=NEVER)  # reads or changes the catalog
+stream_term: Final = partial(term, grouped="stream", needs_path=True)  # adds a step to a stream, which may be grouped
+
+
 def special(
     id: Term,
     name: str,

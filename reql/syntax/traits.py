@@ -56,6 +56,8 @@ SIZE_OF_ALL: Final = next(_bits)  # no longer than its arguments together
 SERIALIZES: Final = next(_bits)  # serializes its first argument to a string
 SIZE_UNKNOWN: Final = next(_bits)  # unbounded when serialized to a string
 
+CHEAP_SCALAR: Final = CHEAP | INLINABLE | SIZE_SCALAR  # the usual traits of arithmetic on numbers and times
+
 # Which arguments may differ between queries that are compiled once: literals in these places are parameters.
 ALL: Final = range(1 << 30)
 FIRST: Final = range(1)

@@ -15,7 +15,7 @@ from rewinddb.reql.runtime.stored_values import Db
 from rewinddb.reql.runtime.values import as_datum, as_db, as_string, as_table, check_array_size
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
-from rewinddb.reql.syntax.registry import NEVER, term, unevaluated
+from rewinddb.reql.syntax.registry import catalog_term, unevaluated
 from rewinddb.reql.syntax.traits import ADMINISTERS, INLINABLE, NEEDS_MAIN_PROCESS
 from rewinddb.reql.terms.layouts import LAYOUT_OPTARGS, check_name, parse_layout
 from rewinddb.reql.terms.select import default_db, find_table
@@ -32,7 +32,7 @@ def db_and_name(env: Env, arguments: tuple[Any, ...], optargs: dict[str, Any]) -
     )
 
 
-@term(Term.DB_CREATE, "db_create", "1", takes=(as_string,), determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.DB_CREATE, "db_create", "1", takes=(as_string,), traits=ADMINISTERS)
 def db_create(env: Env, name: str) -> dict[str, Any]:
     check_name(name, "Database", 0)
     if name == SYSTEM_DB:
@@ -49,7 +49,7 @@ def db_create(env: Env, name: str) -> dict[str, Any]:
     return {"dbs_created": 1, "config_changes": [{"old_val": None, "new_val": {"id": uuid, "name": name}}]}
 
 
-@term(Term.DB_DROP, "db_drop", "1", takes=(as_string,), determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.DB_DROP, "db_drop", "1", takes=(as_string,), traits=ADMINISTERS)
 def db_drop(env: Env, name: str) -> dict[str, Any]:
     check_name(name, "Database", 0)
     if name == SYSTEM_DB:
@@ -72,7 +72,7 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
     }
 
 
-@term(Term.DB_LIST, "db_list", "0", determinism=NEVER, traits=NEEDS_MAIN_PROCESS | INLINABLE)
+@catalog_term(Term.DB_LIST, "db_list", "0", traits=NEEDS_MAIN_PROCESS | INLINABLE)
 def db_list(env: Env) -> list[str]:
     return _names(env, [*env.data.catalog.databases, SYSTEM_DB])
 
@@ -96,14 +96,8 @@ TABLE_CREATE_OPTARGS: dict[str, Any] = {
 }
 
 
-@term(
-    Term.TABLE_CREATE,
-    "table_create",
-    "1..2",
-    optargs=TABLE_CREATE_OPTARGS,
-    optargs_after=0,
-    determinism=NEVER,
-    traits=ADMINISTERS,
+@catalog_term(
+    Term.TABLE_CREATE, "table_create", "1..2", optargs=TABLE_CREATE_OPTARGS, optargs_after=0, traits=ADMINISTERS
 )
 def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     """Creates a table, which is ready for use on return."""
@@ -133,7 +127,7 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     return {"tables_created": 1, "config_changes": [{"old_val": None, "new_val": row}]}
 
 
-@term(Term.TABLE_DROP, "table_drop", "1..2", optargs={"db": unevaluated}, determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.TABLE_DROP, "table_drop", "1..2", optargs={"db": unevaluated}, traits=ADMINISTERS)
 def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     database, name = db_and_name(env, arguments, optargs)
     if database.name == SYSTEM_DB:
@@ -151,14 +145,7 @@ def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     return {"tables_dropped": 1, "config_changes": [{"old_val": row, "new_val": None}]}
 
 
-@term(
-    Term.TABLE_LIST,
-    "table_list",
-    "0..1",
-    optargs={"db": unevaluated},
-    determinism=NEVER,
-    traits=NEEDS_MAIN_PROCESS | INLINABLE,
-)
+@catalog_term(Term.TABLE_LIST, "table_list", "0..1", optargs={"db": unevaluated}, traits=NEEDS_MAIN_PROCESS | INLINABLE)
 def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
     found = convert_argument(as_db, env, database[0], 0) if database else default_db(env, optargs)
     if found.name == SYSTEM_DB:
@@ -167,7 +154,7 @@ def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
     return [] if stored is None else _names(env, stored.tables)
 
 
-@term(Term.GRANT, "grant", "2..3", determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.GRANT, "grant", "2..3", traits=ADMINISTERS)
 def grant(env: Env, *arguments: Any) -> dict[str, Any]:
     """Grants, denies or unsets permissions. Those not mentioned are unchanged."""
     user = convert_argument(as_string, env, arguments[-2], len(arguments) - 2)

@@ -23,7 +23,7 @@ from rewinddb.reql.streams.row_sources import CollectRows, as_rows, as_stream, r
 from rewinddb.reql.streams.stream_base import Stream, check_batch_options
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
-from rewinddb.reql.syntax.registry import fail, fail_non_existence, term
+from rewinddb.reql.syntax.registry import fail, fail_non_existence, stream_term, term
 from rewinddb.reql.syntax.traits import (
     AGGREGATES,
     FINDS_ROWS,
@@ -40,6 +40,8 @@ from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field
 from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Predicate
 from rewinddb.reql.terms.sequences import Filter
+
+_AGGREGATION: Final = FORBIDS_WRITES | AGGREGATES | INLINABLE
 
 _NUMBERS: Final = frozenset({int, float})
 
@@ -125,15 +127,7 @@ class CountMatching(Terminal):
         return PartialResult(self), AddCounts()
 
 
-@term(
-    Term.COUNT,
-    "count",
-    "1..2",
-    grouped="stream",
-    needs_path=True,
-    traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | FINDS_ROWS | SIZE_SCALAR,
-    lifts=range(1, 2),
-)
+@stream_term(Term.COUNT, "count", "1..2", traits=FINDS_ROWS | SIZE_SCALAR | _AGGREGATION, lifts=range(1, 2))
 def count(env: Env, value: Any, *conditions: Any, path: Path) -> Any:
     """Counts all rows, or those that satisfy a function or equal a value. For other datums, returns their size."""
     if not conditions:
@@ -284,16 +278,7 @@ def _empty_stream_message(condition: str, name: str) -> str:
 
 
 def _without_index(id: Term, name: str, terminal: type[Aggregation]) -> None:
-    @term(
-        id,
-        name,
-        "1..2",
-        optargs={"index": None},
-        grouped="stream",
-        needs_path=True,
-        traits=FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_SCALAR,
-        lifts=NONE,
-    )
+    @stream_term(id, name, "1..2", optargs={"index": None}, traits=SIZE_SCALAR | _AGGREGATION, lifts=NONE)
     def aggregate(env: Env, value: Any, *funcs: Any, path: Path, **optargs: Any) -> Any:
         func = func_or_field(env, funcs[0], path, 1) if funcs else None
         if "index" in optargs:
@@ -357,14 +342,12 @@ class Extreme(Aggregation):
 
 
 def _extreme(id: Term, name: str, sign: int) -> None:
-    @term(
+    @stream_term(
         id,
         name,
         "1..2",
         optargs={"index": None},
-        grouped="stream",
-        needs_path=True,
-        traits=PASSES_CHANGES | FORBIDS_WRITES | AGGREGATES | INLINABLE | SIZE_OF_FIRST | SORTS_BY_FIELD,
+        traits=PASSES_CHANGES | SIZE_OF_FIRST | SORTS_BY_FIELD | _AGGREGATION,
         lifts=NONE,
     )
     def extreme(env: Env, value: Any, *funcs: Any, path: Path, index: Any = ABSENT) -> Any:
@@ -450,7 +433,7 @@ class Reduce(Terminal):
     takes=(as_rows, as_func),
     optargs={"base": None},
     grouped="stream",
-    traits=FORBIDS_WRITES | AGGREGATES | INLINABLE,
+    traits=_AGGREGATION,
     lifts=NONE,
 )
 def reduce(env: Env, value: Any, func: Func, **optargs: Any) -> Any:

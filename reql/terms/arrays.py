@@ -26,6 +26,8 @@ from rewinddb.reql.syntax.nodes import Node, convert_argument, producer_path
 from rewinddb.reql.syntax.registry import TermSpec, fail, fail_non_existence, special, term
 from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, PROPAGATES_ROWS, SIZE_OF_ALL, SIZE_OF_FIRST
 
+_binary_term: Final = partial(term, takes=(as_datum, as_datum), lifts=ALL, result_kind="array")
+
 
 def _array(env: Env, value: Any) -> list[Any]:
     """Like `as_array`, but blames the term itself for a type error, as RethinkDB does here."""
@@ -50,28 +52,12 @@ def _size_checked(env: Env, items: list[Any]) -> list[Any]:
 # ---- elements --------------------------------------------------------------------------------------------------
 
 
-@term(
-    Term.APPEND,
-    "append",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.APPEND, "append", "2", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
 def append(env: Env, array: Any, item: Any) -> list[Any]:
     return _size_checked(env, [*_array(env, array), item])
 
 
-@term(
-    Term.PREPEND,
-    "prepend",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.PREPEND, "prepend", "2", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
 def prepend(env: Env, array: Any, item: Any) -> list[Any]:
     return _size_checked(env, [item, *_array(env, array)])
 
@@ -148,41 +134,17 @@ def _by_key(env: Env, items: list[Any]) -> dict[Any, Any]:
     return found
 
 
-@term(
-    Term.SET_INSERT,
-    "set_insert",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.SET_INSERT, "set_insert", "2", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
 def set_insert(env: Env, array: Any, item: Any) -> list[Any]:
     return _size_checked(env, list(_by_key(env, [*_array(env, array), item]).values()))
 
 
-@term(
-    Term.SET_UNION,
-    "set_union",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.SET_UNION, "set_union", "2", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
 def set_union(env: Env, left: Any, right: Any) -> list[Any]:
     return _size_checked(env, list(_by_key(env, [*_array(env, left), *_array(env, right)]).values()))
 
 
-@term(
-    Term.SET_INTERSECTION,
-    "set_intersection",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_ALL,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.SET_INTERSECTION, "set_intersection", "2", traits=CHEAP | INLINABLE | SIZE_OF_ALL)
 def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
     """The elements of both, in the order of the second."""
     common = set(order.hashable_keys(_array(env, left), env.pace))
@@ -190,15 +152,7 @@ def set_intersection(env: Env, left: Any, right: Any) -> list[Any]:
     return list(compress(stepwise(found.values(), env.pace), map(common.__contains__, found)))
 
 
-@term(
-    Term.SET_DIFFERENCE,
-    "set_difference",
-    "2",
-    takes=(as_datum, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_OF_FIRST,
-    lifts=ALL,
-    result_kind="array",
-)
+@_binary_term(Term.SET_DIFFERENCE, "set_difference", "2", traits=CHEAP | INLINABLE | SIZE_OF_FIRST)
 def set_difference(env: Env, left: Any, right: Any) -> list[Any]:
     array = _array(env, left)
     left_out = set(order.hashable_keys(_array(env, right), env.pace))

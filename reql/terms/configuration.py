@@ -17,7 +17,7 @@ from rewinddb.reql.runtime.stored_values import Db, SingleSelection, Table
 from rewinddb.reql.runtime.values import as_bool, as_datum, as_integer, as_string, as_table
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
-from rewinddb.reql.syntax.registry import NEVER, fail, term
+from rewinddb.reql.syntax.registry import catalog_term, fail
 from rewinddb.reql.syntax.traits import ADMINISTERS, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
 from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.for_each import merge_stats
@@ -42,7 +42,7 @@ def _reject_system_db(database: Db, what: str) -> None:
         raise ReqlOpFailedError(f"Database `{SYSTEM_DB}` is special; {what}")
 
 
-@term(Term.CONFIG, "config", "1", determinism=NEVER, traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
+@catalog_term(Term.CONFIG, "config", "1", traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
 def config(env: Env, target: Any) -> SingleSelection:
     """The row of `table_config` or `db_config` for a table or database."""
     if isinstance(target, Db):
@@ -55,7 +55,7 @@ def config(env: Env, target: Any) -> SingleSelection:
     return _system_row(env, "table_config", table.source.uuid, _missing_table_message(table))
 
 
-@term(Term.STATUS, "status", "1", takes=(as_table,), determinism=NEVER, traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
+@catalog_term(Term.STATUS, "status", "1", takes=(as_table,), traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
 def status(env: Env, table: Table) -> SingleSelection:
     """The row of `table_status` for a table."""
     _reject_system_db(table.db, "the system tables in it don't have meaningful status information.")
@@ -69,15 +69,7 @@ def _missing_table_message(table: Table) -> str:
 RECONFIGURE_OPTARGS: dict[str, Any] = {"dry_run": as_bool, "emergency_repair": as_datum, **LAYOUT_OPTARGS}
 
 
-@term(
-    Term.RECONFIGURE,
-    "reconfigure",
-    "0..1",
-    optargs=RECONFIGURE_OPTARGS,
-    optargs_after=1,
-    determinism=NEVER,
-    traits=ADMINISTERS,
-)
+@catalog_term(Term.RECONFIGURE, "reconfigure", "0..1", optargs=RECONFIGURE_OPTARGS, optargs_after=1, traits=ADMINISTERS)
 def reconfigure(env: Env, *target: Any, **optargs: Any) -> dict[str, Any]:
     """Sets the number of shards and replicas of a table, or of all tables of a database."""
     if not target:
@@ -161,7 +153,7 @@ def _repair(env: Env, database: Db, table: Table | None, optargs: dict[str, Any]
     raise ReqlOpFailedError("This table doesn't need to be repaired.")
 
 
-@term(Term.REBALANCE, "rebalance", "0..1", determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.REBALANCE, "rebalance", "0..1", traits=ADMINISTERS)
 def rebalance(env: Env, *target: Any) -> dict[str, Any]:
     """Reports a rebalance without moving data. As in RethinkDB, a table with too few rows is not counted."""
     if not target:
@@ -183,12 +175,11 @@ TIMED_OUT: Final = "Timed out while waiting for tables."
 READINESS: Final = ("ready_for_outdated_reads", "ready_for_reads", "ready_for_writes", "all_replicas_ready")
 
 
-@term(
+@catalog_term(
     Term.WAIT,
     "wait",
     "0..1",
     optargs={"timeout": as_integer, "wait_for": as_string},
-    determinism=NEVER,
     traits=MAY_WAIT_FOREVER | ADMINISTERS | READS_NO_ROWS,
 )
 def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:

@@ -12,18 +12,16 @@ from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.row_sources import as_rows, materialize_if_array, ungrouped_stream
 from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.registry import fail, term
+from rewinddb.reql.syntax.registry import fail, stream_term
 from rewinddb.reql.syntax.traits import FORBIDS_WRITES, INLINABLE, PROPAGATES_ROWS
 
 
-@term(
+@stream_term(
     Term.FOLD,
     "fold",
     "3",
     takes=(as_rows, as_datum, as_func),
     optargs={"emit": as_func, "final_emit": as_func},
-    grouped="stream",
-    needs_path=True,
     traits=FORBIDS_WRITES | PROPAGATES_ROWS | INLINABLE,
     lifts=range(2),
 )

@@ -4,7 +4,7 @@ All returned geometries are valid. Except for `point`, results may differ in the
 """
 
 from collections.abc import Callable
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -35,6 +35,9 @@ from rewinddb.reql.tables.geo_lookups import IntersectingRows, NearestSearch
 from rewinddb.reql.tables.stored_tables import FailingStream, StoredTable
 from rewinddb.reql.terms.obj_or_seq import FILTER, obj_or_seq
 
+_geo_term: Final = partial(term, determinism=SINGLE_SERVER, lifts=ALL)
+_relation: Final = partial(obj_or_seq, poly=FILTER, takes=(datum_of,), determinism=SINGLE_SERVER, lifts=ALL)
+
 
 @term(Term.POINT, "point", "2", takes=(as_number,), traits=CHEAP, lifts=ALL)
 def point(env: Env, longitude: float, latitude: float) -> dict[str, Any]:
@@ -52,13 +55,13 @@ def _position(env: Env, datum: Any) -> Any:
     return geo.point_argument(datum)
 
 
-@term(Term.LINE, "line", "2..*", takes=(_as_position,), determinism=SINGLE_SERVER, lifts=ALL)
+@_geo_term(Term.LINE, "line", "2..*", takes=(_as_position,))
 def line(env: Env, *points: Any) -> dict[str, Any]:
     check_array_size(env, len(points))
     return _valid(geo.line_of(points, env.pace), env.pace)
 
 
-@term(Term.POLYGON, "polygon", "3..*", takes=(_as_position,), determinism=SINGLE_SERVER, lifts=ALL)
+@_geo_term(Term.POLYGON, "polygon", "3..*", takes=(_as_position,))
 def polygon(env: Env, *points: Any) -> dict[str, Any]:
     check_array_size(env, len(points) + (points[0] != points[-1]))  # the ring is closed
     return _valid(geo.polygon_of(points, env.pace), env.pace)
@@ -155,16 +158,7 @@ def parse_unit(optargs: dict[str, Any]) -> float:
     return geodesy.metres_in(optargs.get("unit", "m"))
 
 
-@term(
-    Term.DISTANCE,
-    "distance",
-    "2",
-    takes=(None, geo.as_geometry),
-    optargs=DISTANCE_OPTARGS,
-    determinism=SINGLE_SERVER,
-    traits=SIZE_SCALAR,
-    lifts=ALL,
-)
+@_geo_term(Term.DISTANCE, "distance", "2", takes=(None, geo.as_geometry), optargs=DISTANCE_OPTARGS, traits=SIZE_SCALAR)
 def distance(env: Env, first: Any, second: Any, **optargs: Any) -> int | float:
     """Returns the distance between a point and any geometry, in either argument order."""
     first = convert_argument(geo.as_geometry, env, first, 0)
@@ -177,14 +171,12 @@ def distance(env: Env, first: Any, second: Any, **optargs: Any) -> int | float:
     )
 
 
-@term(
+@_geo_term(
     Term.CIRCLE,
     "circle",
     "2",
     takes=(as_datum, as_number),
     optargs={**DISTANCE_OPTARGS, "fill": as_bool, "num_vertices": as_integer},
-    determinism=SINGLE_SERVER,
-    lifts=ALL,
 )
 def circle(env: Env, centre: Any, radius: float, **optargs: Any) -> dict[str, Any]:
     """Returns a polygon or line that approximates a circle."""
@@ -232,33 +224,13 @@ class _LazyShape:
         return self._shape
 
 
-@obj_or_seq(
-    Term.INTERSECTS,
-    "intersects",
-    "2",
-    poly=FILTER,
-    takes=(datum_of,),
-    ptypes=GEOMETRIES,
-    determinism=SINGLE_SERVER,
-    traits=SIZE_SCALAR,
-    lifts=ALL,
-)
+@_relation(Term.INTERSECTS, "intersects", "2", ptypes=GEOMETRIES, traits=SIZE_SCALAR)
 def intersects(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
     other = _LazyShape(geometry)
     return lambda obj: shapes.intersects(shapes.shape_of(_geometry(obj), env.pace), other.shape(env.pace), env.pace)
 
 
-@obj_or_seq(
-    Term.INCLUDES,
-    "includes",
-    "2",
-    poly=FILTER,
-    takes=(datum_of,),
-    ptypes=GEOMETRIES,
-    determinism=SINGLE_SERVER,
-    traits=SIZE_SCALAR,
-    lifts=ALL,
-)
+@_relation(Term.INCLUDES, "includes", "2", ptypes=GEOMETRIES, traits=SIZE_SCALAR)
 def includes(env: Env, geometry: Any) -> Callable[[dict[str, Any]], bool]:
     other = _LazyShape(geometry)
     return lambda obj: shapes.includes(shapes.polygon_of(_geometry(obj), env.pace), other.shape(env.pace), env.pace)
@@ -290,15 +262,13 @@ def _index(env: Env, table: Table, name: str, term_name: str) -> tuple[StoredTab
     return source, index
 
 
-@term(
+@_geo_term(
     Term.GET_INTERSECTING,
     "get_intersecting",
     "2",
     takes=(as_table, None),
     optargs={"index": as_string},
-    determinism=SINGLE_SERVER,
     traits=RETURNS_ROWS,
-    lifts=ALL,
 )
 def get_intersecting(env: Env, table: Table, geometry: Any, index: str | None = None) -> Selection:
     name = _check_index(table, index, "get_intersecting")
@@ -310,14 +280,12 @@ def get_intersecting(env: Env, table: Table, geometry: Any, index: str | None = 
     return Selection(table, IntersectingRows(source, found, geometry))
 
 
-@term(
+@_geo_term(
     Term.GET_NEAREST,
     "get_nearest",
     "2",
     takes=(as_table, None),
     optargs={"index": as_string, "max_results": as_integer, "max_dist": as_number, **DISTANCE_OPTARGS},
-    determinism=SINGLE_SERVER,
-    lifts=ALL,
 )
 def get_nearest(env: Env, table: Table, centre: Any, index: str | None = None, **optargs: Any) -> list[dict[str, Any]]:
     name = _check_index(table, index, "get_nearest")

@@ -21,7 +21,7 @@ from rewinddb.reql.streams.row_sources import as_stream, grouped_value
 from rewinddb.reql.streams.stream_base import Stream, check_group_count
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
-from rewinddb.reql.syntax.registry import fail, term, unevaluated
+from rewinddb.reql.syntax.registry import fail, stream_term, term, unevaluated
 from rewinddb.reql.syntax.traits import FORBIDS_WRITES, PROPAGATES_ROWS
 from rewinddb.reql.tables.stored_tables import FailingStream, IndexScan, StoredTable
 from rewinddb.reql.terms.fields import FieldFunc, each_or, fields_of, func_or_field
@@ -202,14 +202,8 @@ def value_reader(definition: dict[str, Any]) -> Callable[[bytes, Any], Any]:
     return read
 
 
-@term(
-    Term.GROUP,
-    "group",
-    "1..*",
-    optargs={"index": None, "multi": unevaluated},
-    grouped="stream",
-    needs_path=True,
-    traits=FORBIDS_WRITES | PROPAGATES_ROWS,
+@stream_term(
+    Term.GROUP, "group", "1..*", optargs={"index": None, "multi": unevaluated}, traits=FORBIDS_WRITES | PROPAGATES_ROWS
 )
 def group(env: Env, value: Any, *by: Any, path: Path, **optargs: Any) -> Stream:
     """Returns a grouped stream; later terms apply to each group."""

@@ -24,7 +24,7 @@ from rewinddb.reql.runtime.stored_values import SingleSelection, Table
 from rewinddb.reql.runtime.values import Func, as_bool, as_datum, as_func, as_string, as_table
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import RawWithPath, convert_argument
-from rewinddb.reql.syntax.registry import ALWAYS, NEVER, SINGLE_SERVER, fail, term
+from rewinddb.reql.syntax.registry import ALWAYS, SINGLE_SERVER, catalog_term, fail
 from rewinddb.reql.syntax.traits import ADMINISTERS, KEEPS_RAW, MAY_WAIT_FOREVER, NEEDS_MAIN_PROCESS, READS_NO_ROWS
 from rewinddb.reql.tables.stored_tables import StoredTable
 
@@ -106,13 +106,12 @@ def _definition(env: Env, source: Any) -> dict[str, Any]:
     return {"function": close_over_variables(function), "multi": False, "geo": False}
 
 
-@term(
+@catalog_term(
     Term.INDEX_CREATE,
     "sindex_create",
     "2..3",
     takes=(as_table, as_datum, None),
     optargs={"multi": as_bool, "geo": as_bool, "unique": as_bool},
-    determinism=NEVER,
     traits=ADMINISTERS | KEEPS_RAW,
 )
 def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any) -> dict[str, int]:
@@ -168,7 +167,7 @@ def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:
     return found
 
 
-@term(Term.INDEX_DROP, "sindex_drop", "2", takes=(as_table, as_datum), determinism=NEVER, traits=ADMINISTERS)
+@catalog_term(Term.INDEX_DROP, "sindex_drop", "2", takes=(as_table, as_datum), traits=ADMINISTERS)
 def index_drop(env: Env, table: Table, name: Any) -> dict[str, Any]:
     name = as_string(env, name)
     table_id = require_configurable(env, table, _missing_index_message(table, name))
@@ -192,13 +191,12 @@ def _with_warnings(
     return effects, result | ({"warnings": warnings} if warnings else {})
 
 
-@term(
+@catalog_term(
     Term.INDEX_RENAME,
     "sindex_rename",
     "3",
     takes=(as_table, as_string, as_string),
     optargs={"overwrite": as_bool},
-    determinism=NEVER,
     traits=ADMINISTERS,
 )
 def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = False) -> dict[str, Any]:
@@ -256,9 +254,7 @@ def _function_blob(index: Index) -> Any:
     )
 
 
-@term(
-    Term.INDEX_LIST, "sindex_list", "1", takes=(as_table,), determinism=NEVER, traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS
-)
+@catalog_term(Term.INDEX_LIST, "sindex_list", "1", takes=(as_table,), traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
 def index_list(env: Env, table: Table) -> list[str]:
     source = table.source
     return sorted(source.table.indexes) if isinstance(source, StoredTable) else []
@@ -302,25 +298,15 @@ def _selected_indexes(env: Env, table: Table, names: tuple[str, ...]) -> list[tu
     return [(current, indexes[name]) for name in sorted(indexes) if current and (not names or name in names)]
 
 
-@term(
-    Term.INDEX_STATUS,
-    "sindex_status",
-    "1..*",
-    takes=(as_table, as_string),
-    determinism=NEVER,
-    traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS,
+@catalog_term(
+    Term.INDEX_STATUS, "sindex_status", "1..*", takes=(as_table, as_string), traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS
 )
 def index_status(env: Env, table: Table, *names: str) -> list[Any]:
     return [index_status_row(*one, _progress(env, *one)) for one in _selected_indexes(env, table, names)]
 
 
-@term(
-    Term.INDEX_WAIT,
-    "sindex_wait",
-    "1..*",
-    takes=(as_table, as_string),
-    determinism=NEVER,
-    traits=MAY_WAIT_FOREVER | ADMINISTERS,
+@catalog_term(
+    Term.INDEX_WAIT, "sindex_wait", "1..*", takes=(as_table, as_string), traits=MAY_WAIT_FOREVER | ADMINISTERS
 )
 def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
     """Waits until the indexes can be read."""
@@ -334,14 +320,7 @@ def index_wait(env: Env, table: Table, *names: str) -> list[Any]:
         pause_s = min(pause_s * POLL_GROWTH, MAX_POLL_S)
 
 
-@term(
-    Term.SET_WRITE_HOOK,
-    "set_write_hook",
-    "2",
-    takes=(as_table, None),
-    determinism=NEVER,
-    traits=ADMINISTERS | KEEPS_RAW,
-)
+@catalog_term(Term.SET_WRITE_HOOK, "set_write_hook", "2", takes=(as_table, None), traits=ADMINISTERS | KEEPS_RAW)
 def set_write_hook(env: Env, table: Table, source: Any) -> dict[str, int]:
     """Sets or (with null) deletes the function that every write to the table passes through."""
     if isinstance(table.source, StoredTable):
@@ -385,9 +364,7 @@ def _check_hook(function: Func, allowed: int = ALWAYS) -> None:
         fail("Write hook functions must expect 3 arguments.")
 
 
-@term(
-    Term.GET_WRITE_HOOK, "get_write_hook", "1", takes=(as_table,), determinism=NEVER, traits=ADMINISTERS | READS_NO_ROWS
-)
+@catalog_term(Term.GET_WRITE_HOOK, "get_write_hook", "1", takes=(as_table,), traits=ADMINISTERS | READS_NO_ROWS)
 def get_write_hook(env: Env, table: Table) -> Any:
     source = table.source
     if not isinstance(source, StoredTable):

@@ -41,7 +41,7 @@ from rewinddb.reql.streams.stream_base import MAX_CHUNK, Stream
 from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_argument, convert_at_path
-from rewinddb.reql.syntax.registry import TERMS, fail, special, term
+from rewinddb.reql.syntax.registry import TERMS, fail, special, stream_term, term
 from rewinddb.reql.syntax.traits import FORBIDS_WRITES, MAY_BE_SLOW, PROPAGATES_ROWS
 from rewinddb.reql.tables.stored_tables import StoredTable
 from rewinddb.reql.terms.fields import ABSENT, FieldFunc, each_or, fields_of, func_or_field
@@ -485,14 +485,12 @@ def _all_texts(env: Env, stream: Stream) -> list[bytes]:
     return out
 
 
-@term(
+@stream_term(
     Term.EQ_JOIN,
     "eqjoin",
     "3",
     takes=(as_rows, None),
     optargs={"index": None, "ordered": as_bool},
-    grouped="stream",
-    needs_path=True,
     traits=FORBIDS_WRITES | PROPAGATES_ROWS,
 )
 def eq_join(env: Env, value: Any, by: Any, table: Any, *, path: Path, ordered: bool = False, **optargs: Any) -> Any:

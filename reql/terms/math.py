@@ -25,6 +25,7 @@ from rewinddb.reql.syntax.registry import TermSpec, fail, special, term
 from rewinddb.reql.syntax.traits import (
     ALL,
     CHEAP,
+    CHEAP_SCALAR,
     INLINABLE,
     KEY_EXPRESSION,
     NEVER_FAILS,
@@ -37,14 +38,7 @@ from rewinddb.reql.syntax.traits import (
 # ---- comparison and logic --------------------------------------------------------------------------------------
 
 
-@term(
-    Term.NOT,
-    "not",
-    "1",
-    takes=(as_bool,),
-    traits=NEVER_FAILS | CHEAP | INLINABLE | SIZE_SCALAR | TESTS_FOR_NULL,
-    result_kind="bool",
-)
+@term(Term.NOT, "not", "1", takes=(as_bool,), traits=NEVER_FAILS | TESTS_FOR_NULL | CHEAP_SCALAR, result_kind="bool")
 def not_(env: Env, value: bool) -> bool:
     return not value
 
@@ -281,7 +275,7 @@ _arithmetic(Term.DIV, divide, SIZE_SCALAR)
     "mod",
     "2",
     takes=(as_integer, as_integer),
-    traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_SCALAR,
+    traits=KEY_EXPRESSION | CHEAP_SCALAR,
     lifts=ALL,
     result_kind="number",
 )
@@ -301,17 +295,17 @@ def _with_sign_of(result: int, value: float) -> int | float:
     return d.number(math.copysign(0.0, value) if result == 0 else float(result))
 
 
-@term(Term.FLOOR, "floor", "1", takes=(as_number,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
+@term(Term.FLOOR, "floor", "1", takes=(as_number,), traits=CHEAP_SCALAR, result_kind="number")
 def floor(env: Env, value: int | float) -> int | float:
     return value if value.__class__ is int else _with_sign_of(math.floor(value), value)
 
 
-@term(Term.CEIL, "ceil", "1", takes=(as_number,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
+@term(Term.CEIL, "ceil", "1", takes=(as_number,), traits=CHEAP_SCALAR, result_kind="number")
 def ceil(env: Env, value: int | float) -> int | float:
     return value if value.__class__ is int else _with_sign_of(math.ceil(value), value)
 
 
-@term(Term.ROUND, "round", "1", takes=(as_number,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
+@term(Term.ROUND, "round", "1", takes=(as_number,), traits=CHEAP_SCALAR, result_kind="number")
 def round_(env: Env, value: int | float) -> int | float:
     """To the nearest whole number; halves go away from zero."""
     if value.__class__ is int:

@@ -55,6 +55,8 @@ from rewinddb.reql.syntax.traits import (
 from rewinddb.reql.terms.obj_or_seq import FILTER, MAP, SKIP_MAP, ObjectTermPlan, obj_or_seq
 from rewinddb.reql.terms.pathspec import has_paths, parse_paths, projector, unprojector
 
+_OF_EACH_OBJECT: Final = PROPAGATES_ROWS | PASSES_CHANGES | TAKES_OBJECT | INLINABLE
+
 # ---- one field -------------------------------------------------------------------------------------------------
 
 
@@ -163,11 +165,7 @@ def _too_many(env: Env, paths: tuple[Any, ...]) -> Callable[[dict[str, Any]], An
 
 
 @obj_or_seq(
-    Term.PLUCK,
-    "pluck",
-    "1..*",
-    poly=MAP,
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | NAMES_FIELDS | RETURNS_PARTS | TAKES_OBJECT | INLINABLE | SIZE_OF_FIRST,
+    Term.PLUCK, "pluck", "1..*", poly=MAP, traits=NAMES_FIELDS | RETURNS_PARTS | SIZE_OF_FIRST | _OF_EACH_OBJECT
 )
 def pluck(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     if len(paths) > env.array_limit:
@@ -177,13 +175,7 @@ def pluck(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     return projector(parse_paths(list(paths), env.pace), env)
 
 
-@obj_or_seq(
-    Term.WITHOUT,
-    "without",
-    "1..*",
-    poly=MAP,
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | RETURNS_PARTS | TAKES_OBJECT | INLINABLE | SIZE_OF_FIRST,
-)
+@obj_or_seq(Term.WITHOUT, "without", "1..*", poly=MAP, traits=RETURNS_PARTS | SIZE_OF_FIRST | _OF_EACH_OBJECT)
 def without(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     if len(paths) > env.array_limit:
         return _too_many(env, paths)
@@ -195,7 +187,7 @@ def without(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     "has_fields",
     "1..*",
     poly=FILTER,
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | NAMES_FIELDS | RETURNS_PARTS | TAKES_OBJECT | INLINABLE | SIZE_SCALAR,
+    traits=NAMES_FIELDS | RETURNS_PARTS | SIZE_SCALAR | _OF_EACH_OBJECT,
 )
 def has_fields(env: Env, *paths: Any) -> Callable[[dict[str, Any]], Any]:
     """Whether the object has all of the fields, and none of them null."""
@@ -216,16 +208,7 @@ def with_fields(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     return compiler.compile([int(Term.PLUCK), [having, *numbered]], path)
 
 
-@obj_or_seq(
-    Term.MERGE,
-    "merge",
-    "1..*",
-    poly=MAP,
-    takes=(None,),
-    literal_ok=True,
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | TAKES_OBJECT | INLINABLE,
-    lifts=ALL,
-)
+@obj_or_seq(Term.MERGE, "merge", "1..*", poly=MAP, takes=(None,), literal_ok=True, traits=_OF_EACH_OBJECT, lifts=ALL)
 def merge(env: Env, *layers: Any) -> Callable[[dict[str, Any]], Any]:
     """Merges objects, or the results of functions of the merged object so far, into the object."""
     if all(map(_is_flat, stepwise(layers, env.pace))):

@@ -47,6 +47,8 @@ from rewinddb.reql.syntax.traits import (
 from rewinddb.reql.tables.stored_tables import StoredTable, has_constant_name
 from rewinddb.reql.terms.layouts import check_name
 
+_LOOKUP: Final = PASSES_CHANGES | INLINABLE | FINDS_ROWS
+
 
 @term(Term.DB, "db", "1", takes=(as_string,), determinism=NEVER, traits=RETURNS_ROWS | ENDS_WITH_NAME, lifts=NONE)
 def db(env: Env, name: str) -> Db:
@@ -183,14 +185,7 @@ def find_table(env: Env, database: Db, name: str, identifier_format: str = "name
 _FROM_GET: Final = ("get",)
 
 
-@term(
-    Term.GET,
-    "get",
-    "2",
-    takes=(as_table, as_datum),
-    traits=PASSES_CHANGES | RETURNS_OBJECT | INLINABLE | FINDS_ROWS,
-    lifts=range(2),
-)
+@term(Term.GET, "get", "2", takes=(as_table, as_datum), traits=RETURNS_OBJECT | _LOOKUP, lifts=range(2))
 def get(env: Env, table: Table, key: Any) -> SingleSelection:
     try:
         return SingleSelection(table, key, table.source.get(env, key), _FROM_GET)
@@ -258,7 +253,7 @@ def _failing_selection(table: Table, key: Any, error: ReqlError) -> SingleSelect
     "1..*",
     takes=(as_table, as_datum),
     optargs={"index": as_string},
-    traits=RETURNS_ROWS | PASSES_CHANGES | INLINABLE | FINDS_ROWS | BY_INDEX,
+    traits=RETURNS_ROWS | BY_INDEX | _LOOKUP,
     lifts=ALL,
 )
 def get_all(env: Env, table: Table, *keys: Any, index: str | None = None) -> Selection:
@@ -309,7 +304,7 @@ def _between(env: Env, part: TableSlice, low: Any, high: Any, optargs: dict[str,
     "3",
     takes=(as_slice, as_datum, as_datum),
     optargs={"index": as_string, **BOUNDS},
-    traits=RETURNS_ROWS | PASSES_CHANGES | INLINABLE | FINDS_ROWS | BY_INDEX,
+    traits=RETURNS_ROWS | BY_INDEX | _LOOKUP,
     lifts=range(3),
 )
 def between(env: Env, part: TableSlice, low: Any, high: Any, **optargs: Any) -> TableSlice:

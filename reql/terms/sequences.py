@@ -43,7 +43,7 @@ from rewinddb.reql.syntax.chunk_size import ChunkSize
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.literals import is_func
 from rewinddb.reql.syntax.nodes import Node, combined_determinism, convert_at_path, convert_value, producer_path
-from rewinddb.reql.syntax.registry import CONSTANT_NOW, TERMS, fail, special, term
+from rewinddb.reql.syntax.registry import CONSTANT_NOW, TERMS, fail, special, stream_term, term
 from rewinddb.reql.syntax.traits import (
     ALL,
     FORBIDS_WRITES,
@@ -58,18 +58,12 @@ from rewinddb.reql.tables.stored_tables import RangeScan
 from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Predicate
 
+_OF_EACH_ROW: Final = FORBIDS_WRITES | PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE
+
 # ---- map -------------------------------------------------------------------------------------------------------
 
 
-@term(
-    Term.MAP,
-    "map",
-    "2..*",
-    takes=(as_rows, None),
-    grouped="stream",
-    needs_path=True,
-    traits=FORBIDS_WRITES | PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE,
-)
+@stream_term(Term.MAP, "map", "2..*", takes=(as_rows, None), traits=_OF_EACH_ROW)
 def map_(env: Env, *arguments: Any, path: Path) -> Any:
     """Applies a function to each row, or to the rows of several sequences side by side."""
     values, last = arguments[:-1], arguments[-1]
@@ -196,15 +190,7 @@ class ConcatMap(Operation):
             raise
 
 
-@term(
-    Term.CONCAT_MAP,
-    "concatmap",
-    "2",
-    takes=(as_rows, as_func),
-    grouped="stream",
-    needs_path=True,
-    traits=PASSES_CHANGES | FORBIDS_WRITES | PROPAGATES_ROWS | INLINABLE,
-)
+@stream_term(Term.CONCAT_MAP, "concatmap", "2", takes=(as_rows, as_func), traits=_OF_EACH_ROW)
 def concat_map(env: Env, value: Any, func: Func, *, path: Path) -> Any:
     return materialize_if_array(env, as_stream(env, value).add(ConcatMap(func, path)))
 
@@ -253,7 +239,7 @@ class Filter(Operation):
     "filter",
     "2",
     optargs={"default": None},
-    traits=FORBIDS_WRITES | PROPAGATES_ROWS | PASSES_CHANGES | PICKS_FIELDS | INLINABLE | SIZE_OF_FIRST,
+    traits=PICKS_FIELDS | SIZE_OF_FIRST | _OF_EACH_ROW,
     lifts=range(2),
 )
 def filter_(compiler: Compiler, raw: list[Any], path: Path) -> Node:

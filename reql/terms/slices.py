@@ -3,7 +3,7 @@
 Skipped rows of a stored table are never decoded.
 """
 
-from typing import Any
+from typing import Any, Final
 
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.stored_values import SingleSelection, Value
@@ -17,6 +17,8 @@ from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import fail, term
 from rewinddb.reql.syntax.traits import ALL, INLINABLE, KEY_EXPRESSION, PASSES_CHANGES, PROPAGATES_ROWS, SIZE_OF_FIRST
 from rewinddb.reql.terms.select import BOUNDS, open_bound
+
+_SUBSEQUENCE: Final = PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST
 
 
 class SliceStream(Stream):
@@ -97,15 +99,7 @@ def _slice_stream(env: Env, value: Any, left: int, right: int | None) -> Any:
     return preserve_selection(value, SliceStream(stream, left, right), env)
 
 
-@term(
-    Term.SLICE,
-    "slice",
-    "2..3",
-    takes=(None, as_integer),
-    optargs=BOUNDS,
-    traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST,
-    lifts=ALL,
-)
+@term(Term.SLICE, "slice", "2..3", takes=(None, as_integer), optargs=BOUNDS, traits=_SUBSEQUENCE, lifts=ALL)
 def slice_(env: Env, value: Any, left: int, right: int | None = None, **optargs: Any) -> Any:
     """Part of an array, string, binary or stream. Negative bounds count from the end."""
     left_open = open_bound(optargs, "left_bound", default=False)
@@ -135,27 +129,14 @@ def _slice(env: Env, value: Any, left: int, left_open: bool, right: int, right_o
 
 
 @term(
-    Term.SKIP,
-    "skip",
-    "2",
-    takes=(None, as_integer),
-    optargs={"left_bound": None},
-    traits=PROPAGATES_ROWS | INLINABLE | SIZE_OF_FIRST,
-    lifts=range(2),
+    Term.SKIP, "skip", "2", takes=(None, as_integer), optargs={"left_bound": None}, traits=_SUBSEQUENCE, lifts=range(2)
 )
 def skip(env: Env, value: Any, count: int, **optargs: Any) -> Any:
     """All but the first `count`."""
     return _slice(env, value, count, open_bound(optargs, "left_bound", default=False), -1, right_open=False)
 
 
-@term(
-    Term.LIMIT,
-    "limit",
-    "2",
-    takes=(as_rows, as_small_integer),
-    traits=PROPAGATES_ROWS | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST,
-    lifts=range(2),
-)
+@term(Term.LIMIT, "limit", "2", takes=(as_rows, as_small_integer), traits=PASSES_CHANGES | _SUBSEQUENCE, lifts=range(2))
 def limit(env: Env, value: Any, count: int) -> Any:
     """The first `count`."""
     stream = ungrouped_stream(env, value)

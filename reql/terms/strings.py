@@ -19,6 +19,8 @@ from rewinddb.reql.syntax.registry import fail, fail_limit, term
 from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, RETURNS_OBJECT, SERIALIZES, SIZE_OF_FIRST
 from rewinddb.reql.terms.types import coerce_to, json_of
 
+_CHANGES_CASE: Final = KEY_EXPRESSION | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST
+
 MAX_JSON_VALUES: Final = 4_000_000  # parsing cannot yield, and takes a second for this many
 
 # ---- split -----------------------------------------------------------------------------------------------------
@@ -92,27 +94,13 @@ def _characters(text: str, max_splits: int, pace: MaybeYield) -> list[str]:
 # ---- case and templates ----------------------------------------------------------------------------------------
 
 
-@term(
-    Term.UPCASE,
-    "upcase",
-    "1",
-    takes=(as_string,),
-    traits=KEY_EXPRESSION | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
-    result_kind="string",
-)
+@term(Term.UPCASE, "upcase", "1", takes=(as_string,), traits=_CHANGES_CASE, result_kind="string")
 def upcase(env: Env, text: str) -> str:
     """Only ASCII letters change, as in `bytes.upper`."""
     return text.upper() if text.isascii() else text.encode().upper().decode()
 
 
-@term(
-    Term.DOWNCASE,
-    "downcase",
-    "1",
-    takes=(as_string,),
-    traits=KEY_EXPRESSION | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_OF_FIRST,
-    result_kind="string",
-)
+@term(Term.DOWNCASE, "downcase", "1", takes=(as_string,), traits=_CHANGES_CASE, result_kind="string")
 def downcase(env: Env, text: str) -> str:
     return text.lower() if text.isascii() else text.encode().lower().decode()
 

@@ -11,7 +11,7 @@ from rewinddb.reql.runtime.values import as_datum, as_integer, as_number, as_str
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import convert_argument
 from rewinddb.reql.syntax.registry import CONSTANT_NOW, fail, term, unevaluated
-from rewinddb.reql.syntax.traits import ALL, CHEAP, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR, VOLATILE
+from rewinddb.reql.syntax.traits import ALL, CHEAP_SCALAR, INLINABLE, KEY_EXPRESSION, SIZE_SCALAR, VOLATILE
 from rewinddb.reql.terms.select import BOUNDS
 
 
@@ -30,14 +30,7 @@ def as_time(env: Env, value: Any) -> dict[str, Any]:
 # ---- construction and conversion -------------------------------------------------------------------------------
 
 
-@term(
-    Term.NOW,
-    "now",
-    "0",
-    determinism=CONSTANT_NOW,
-    traits=VOLATILE | CHEAP | INLINABLE | SIZE_SCALAR,
-    result_kind="time",
-)
+@term(Term.NOW, "now", "0", determinism=CONSTANT_NOW, traits=VOLATILE | CHEAP_SCALAR, result_kind="time")
 def now(env: Env) -> dict[str, Any]:
     """The time at which the query began."""
     return times.make_time(env.now_s())
@@ -71,27 +64,12 @@ def time(env: Env, *arguments: Any) -> dict[str, Any]:
     return times.from_parts(*parts)
 
 
-@term(
-    Term.EPOCH_TIME,
-    "epoch_time",
-    "1",
-    takes=(as_number,),
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
-    lifts=ALL,
-    result_kind="time",
-)
+@term(Term.EPOCH_TIME, "epoch_time", "1", takes=(as_number,), traits=CHEAP_SCALAR, lifts=ALL, result_kind="time")
 def epoch_time(env: Env, seconds: float) -> dict[str, Any]:
     return times.make_time(seconds)
 
 
-@term(
-    Term.TO_EPOCH_TIME,
-    "to_epoch_time",
-    "1",
-    takes=(as_time,),
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
-    result_kind="number",
-)
+@term(Term.TO_EPOCH_TIME, "to_epoch_time", "1", takes=(as_time,), traits=CHEAP_SCALAR, result_kind="number")
 def to_epoch_time(env: Env, value: dict[str, Any]) -> Any:
     return value["epoch_time"]
 
@@ -103,7 +81,7 @@ def to_epoch_time(env: Env, value: dict[str, Any]) -> Any:
     takes=(as_string,),
     optargs={"default_timezone": as_string},
     optargs_after=0,
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
+    traits=CHEAP_SCALAR,
     result_kind="time",
 )
 def iso8601(env: Env, text: str, default_timezone: str = "") -> dict[str, Any]:
@@ -114,21 +92,12 @@ def iso8601(env: Env, text: str, default_timezone: str = "") -> dict[str, Any]:
         raise
 
 
-@term(
-    Term.TO_ISO8601, "to_iso8601", "1", takes=(as_time,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="string"
-)
+@term(Term.TO_ISO8601, "to_iso8601", "1", takes=(as_time,), traits=CHEAP_SCALAR, result_kind="string")
 def to_iso8601(env: Env, value: dict[str, Any]) -> str:
     return times.to_iso8601(value)
 
 
-@term(
-    Term.IN_TIMEZONE,
-    "in_timezone",
-    "2",
-    takes=(None, as_datum),
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
-    result_kind="time",
-)
+@term(Term.IN_TIMEZONE, "in_timezone", "2", takes=(None, as_datum), traits=CHEAP_SCALAR, result_kind="time")
 def in_timezone(env: Env, value: Any, timezone: Any) -> dict[str, Any]:
     return times.in_timezone(convert_argument(as_time, env, value, 0), timezone)
 
@@ -141,21 +110,12 @@ def timezone_of(env: Env, value: dict[str, Any]) -> Any:
 # ---- parts and ranges ------------------------------------------------------------------------------------------
 
 
-@term(
-    Term.DATE,
-    "date",
-    "1",
-    takes=(as_time,),
-    traits=KEY_EXPRESSION | CHEAP | INLINABLE | SIZE_SCALAR,
-    result_kind="time",
-)
+@term(Term.DATE, "date", "1", takes=(as_time,), traits=KEY_EXPRESSION | CHEAP_SCALAR, result_kind="time")
 def date(env: Env, value: dict[str, Any]) -> dict[str, Any]:
     return times.start_of_day(value)
 
 
-@term(
-    Term.TIME_OF_DAY, "time_of_day", "1", takes=(as_time,), traits=CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number"
-)
+@term(Term.TIME_OF_DAY, "time_of_day", "1", takes=(as_time,), traits=CHEAP_SCALAR, result_kind="number")
 def time_of_day(env: Env, value: dict[str, Any]) -> int | float:
     return times.time_of_day(value)
 
@@ -164,7 +124,7 @@ def _date_part(id: Term, traits: int) -> None:
     name = id.name.lower()
     part_of = times.portion_of(name)
 
-    @term(id, name, "1", takes=(as_time,), traits=traits | CHEAP | INLINABLE | SIZE_SCALAR, result_kind="number")
+    @term(id, name, "1", takes=(as_time,), traits=traits | CHEAP_SCALAR, result_kind="number")
     def part(env: Env, value: dict[str, Any]) -> int | float:
         return part_of(value)
 
@@ -181,7 +141,7 @@ for _id in (Term.DAY_OF_WEEK, Term.DAY_OF_YEAR, Term.HOURS, Term.MINUTES, Term.S
     "3",
     takes=(as_time, as_time, as_time),
     optargs={"left_bound": unevaluated, "right_bound": unevaluated},
-    traits=CHEAP | INLINABLE | SIZE_SCALAR,
+    traits=CHEAP_SCALAR,
     lifts=ALL,
     result_kind="bool",
 )

@@ -20,14 +20,13 @@ from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import ROOT_TERMS, TERMS, fail, term
 from rewinddb.reql.syntax.traits import (
-    CHEAP,
+    CHEAP_SCALAR,
     INLINABLE,
     KEEPS_RAW,
     NEEDS_MAIN_PROCESS,
     READS_NO_ROWS,
     RETURNS_OBJECT,
     SERIALIZES,
-    SIZE_SCALAR,
     TAKES_GROUPED_DATA,
 )
 from rewinddb.reql.terms.javascript import JavascriptFunc
@@ -73,7 +72,7 @@ def value_type_name(env: Env, value: Any) -> str:
     "typeof",
     "1",
     grouped="never",
-    traits=TAKES_GROUPED_DATA | RETURNS_OBJECT | CHEAP | INLINABLE | SIZE_SCALAR,
+    traits=TAKES_GROUPED_DATA | RETURNS_OBJECT | CHEAP_SCALAR,
     result_kind="string",
 )
 def type_of(env: Env, value: Any) -> str:
