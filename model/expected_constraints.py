@@ -41,12 +41,8 @@ class Expected(Document, frozen=True, kw_only=True):
 
     def plus(self, other: Expected) -> Expected:
         unique = tuple(sorted({*self.unique, *other.unique}))
-        return Expected(
-            uuid=other.uuid,
-            unique=unique,
-            expiry=other.expiry or self.expiry,
-            has_schema=other.has_schema or self.has_schema,
-        )
+        expiry, has_schema = other.expiry or self.expiry, other.has_schema or self.has_schema
+        return Expected(uuid=other.uuid, unique=unique, expiry=expiry, has_schema=has_schema)
 
     def minus(self, other: Expected) -> Expected:
         unique = tuple(name for name in self.unique if name not in other.unique)

@@ -17,7 +17,6 @@ Range = tuple[bytes, bytes]
 
 
 def split_range(keys: Range, marks: list[bytes]) -> list[Range]:
-    """Splits the range `keys` at `marks`."""
     return list(zip([keys[0], *marks], [*marks, keys[1]], strict=True))
 
 

@@ -135,11 +135,8 @@ def _check_items(items: list[Datum], extrema_ok: bool, nulls_ok: bool, pace: May
         elif kind is dict and PTYPE_KEY in item:
             _check_ptype(item)
         elif kind is dict or item is None:
-            fail_typed(
-                item,
-                "Array keys can only contain numbers, strings, bools,  pseudotypes, or arrays "
-                f"(got {print_datum(item, pace)} of type {type_name(item)}).",
-            )
+            got = f"got {print_datum(item, pace)} of type {type_name(item)}"
+            fail_typed(item, f"Array keys can only contain numbers, strings, bools,  pseudotypes, or arrays ({got}).")
 
 
 def _rethinkdb_size(datum: Datum, before: int = 0) -> int:
@@ -174,11 +171,8 @@ def _check_primary(datum: Datum, pace: MaybeYield) -> None:
     elif kind is dict and PTYPE_KEY in datum:
         _check_ptype(datum)
     elif kind is dict or datum is None:
-        fail_typed(
-            datum,
-            "Primary keys must be either a number, string, bool, pseudotype or array "
-            f"(got type {type_name(datum)}):\n{trunc_print(datum)}",
-        )
+        got = f"(got type {type_name(datum)}):\n{trunc_print(datum)}"
+        fail_typed(datum, f"Primary keys must be either a number, string, bool, pseudotype or array {got}")
 
 
 def primary_key_bytes(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
@@ -210,11 +204,8 @@ def index_key_bytes(datum: Datum, pace: MaybeYield = never_yield) -> bytes:
     elif kind is dict and PTYPE_KEY in datum:
         _check_ptype(datum)
     elif kind is dict or datum is None or kind is Extremum:
-        fail_typed(
-            datum,
-            "Secondary keys must be a number, string, bool, pseudotype, or array "
-            f"(got type {type_name(datum)}):\n{trunc_print(datum)}",
-        )
+        got = f"(got type {type_name(datum)}):\n{trunc_print(datum)}"
+        fail_typed(datum, f"Secondary keys must be a number, string, bool, pseudotype, or array {got}")
     return _encode(datum, pace)
 
 
@@ -243,11 +234,8 @@ def bound_key(datum: Datum, primary: bool, pace: MaybeYield = never_yield) -> by
     elif kind is dict and PTYPE_KEY in datum:
         _check_ptype(datum)
     elif kind is dict or datum is None:
-        fail_typed(
-            datum,
-            "Secondary keys must be a number, string, bool, pseudotype, or array "
-            f"(got {print_datum(datum, pace)} of type {type_name(datum)}).",
-        )
+        got = f"got {print_datum(datum, pace)} of type {type_name(datum)}"
+        fail_typed(datum, f"Secondary keys must be a number, string, bool, pseudotype, or array ({got}).")
     return _encode(datum, pace)
 
 

@@ -34,7 +34,6 @@ def differing(there: Mapping[bytes, Digest], here: Mapping[bytes, Digest]) -> It
 
 
 def row_digest(row: bytes) -> bytes:
-    """The digest of a stored row."""
     return uuid_of(json_text(loads(row))).encode()
 
 

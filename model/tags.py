@@ -44,7 +44,6 @@ def checked_tags(given: Any) -> Tags:
 
 
 def has_tags(tags: Mapping[str, str] | None, requested: Mapping[str, str]) -> bool:
-    """Whether a write has all the requested tags."""
     return requested.items() <= (tags or {}).items()
 
 

@@ -119,11 +119,8 @@ class Connection(SessionRunner, asyncio.Protocol):
 
     def connection_made(self, transport: Any) -> None:
         peer = transport.get_extra_info("peername")
-        self.connected(
-            transport,
-            (str(peer[0]), int(peer[1])) if peer else ("", 0),
-            lambda: str((transport.get_extra_info("sockname") or ("",))[0]),
-        )
+        address = (str(peer[0]), int(peer[1])) if peer else ("", 0)
+        self.connected(transport, address, lambda: str((transport.get_extra_info("sockname") or ("",))[0]))
         transport.set_write_buffer_limits(self.clients.limits.write_high_bytes)
 
     def connected(self, wire: ConnectionTransport, address: tuple[str, int], own_host: Callable[[], str] = str) -> None:

@@ -247,7 +247,6 @@ class FiberPool:
 
     @property
     def run_queue_length(self) -> int:
-        """The length of the run queue."""
         return len(self._ready)
 
     # -- for code in a fiber (proxy.answers.Fibers) ---------------------------------------------------------------

@@ -8,24 +8,8 @@ from collections.abc import Iterable
 from itertools import accumulate
 from typing import Final
 
-BOUNDS_S: Final = (
-    0.0001,
-    0.00025,
-    0.0005,
-    0.001,
-    0.0025,
-    0.005,
-    0.01,
-    0.025,
-    0.05,
-    0.1,
-    0.25,
-    0.5,
-    1.0,
-    2.5,
-    5.0,
-    10.0,
-)
+_SUBSECOND_BOUNDS_S: Final = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5)
+BOUNDS_S: Final = (*_SUBSECOND_BOUNDS_S, 1.0, 2.5, 5.0, 10.0)
 
 
 class LatencyHistogram:

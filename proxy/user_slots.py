@@ -51,7 +51,6 @@ class UserSlots:
         self.taken += 1
 
     def release(self, user: str) -> None:
-        """Releases one of the user's slots."""
         self.taken -= 1
         self.held[user] -= 1
         if not self.held[user]:

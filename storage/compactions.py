@@ -34,7 +34,6 @@ class Compactions:
         self._env.set_low_priority_background_threads(0)
 
     def resume(self) -> None:
-        """Resumes compactions."""
         if self.are_paused:
             self.are_paused = False
             self._env.set_low_priority_background_threads(THREADS)

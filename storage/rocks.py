@@ -261,12 +261,8 @@ class RocksReader:
 
     def view(self) -> RocksView:
         near, far = self._bound.options
-        view = RocksView(
-            (self._db.iter(near), self._db.iter(far)),
-            self.applied_index,
-            self._bound,
-            TombstoneRanges(self._tombstones),
-        )
+        iterators = self._db.iter(near), self._db.iter(far)
+        view = RocksView(iterators, self.applied_index, self._bound, TombstoneRanges(self._tombstones))
         self._views.add(view)
         return view
 

@@ -95,12 +95,9 @@ class Store(ABC):
     ) -> tuple[list[bytes], bytes]:
         """Like `scan_chunk`, but returns (rows, last key). The key is empty if the range is exhausted."""
         prefix = self._prefixes[table_id]
-        rows, last = self._reader.scan_values(
-            prefix if low is None else prefix + low,
-            prefix_end(prefix) if high is None else prefix + high,
-            limit,
-            reverse,
-        )
+        start = prefix if low is None else prefix + low
+        end = prefix_end(prefix) if high is None else prefix + high
+        rows, last = self._reader.scan_values(start, end, limit, reverse)
         return rows, last[PREFIX_BYTES:]
 
     def scan(
@@ -152,11 +149,9 @@ class Store(ABC):
         reader = self._reader
         applied_index = reader.applied_index
         found = read(self)
-        return (
-            found
-            if reader.applied_index == applied_index and reader is self._reader
-            else self._reread(read, applied_index)
-        )
+        if reader.applied_index == applied_index and reader is self._reader:
+            return found
+        return self._reread(read, applied_index)
 
     def _reread[T](self, read: Callable[[Store], T], applied_index: int) -> T:
         """Reads one state, if possible the one after that entry."""
@@ -186,13 +181,9 @@ class Store(ABC):
     def _chunk(
         self, prefix: bytes, low: bytes | None, high: bytes | None, limit: int, reverse: bool
     ) -> tuple[list[bytes], list[bytes]]:
-        return self._reader.scan_chunk(
-            prefix if low is None else prefix + low,
-            prefix_end(prefix) if high is None else prefix + high,
-            limit,
-            reverse,
-            PREFIX_BYTES,
-        )
+        start = prefix if low is None else prefix + low
+        end = prefix_end(prefix) if high is None else prefix + high
+        return self._reader.scan_chunk(start, end, limit, reverse, PREFIX_BYTES)
 
     def count(self, table_id: int) -> int:
         """The exact number of rows."""

@@ -76,7 +76,6 @@ class OpenedLog:
 
 
 def corruption_error(path: Path, offset: int, what: str) -> Corrupt:
-    """Builds the error for corruption at `offset` in `path`."""
     return Corrupt(f"The log is damaged: file {path}, offset {offset}: {what}.", DAMAGE_HINT)
 
 

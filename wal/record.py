@@ -132,7 +132,6 @@ def decode_prefix(data: bytes, segment: int, keep_payloads: bool = True) -> tupl
 
 
 def group_of(head: bytes) -> int:
-    """Returns the `group` field of a record header."""
     group: int = _HEADER.unpack_from(head)[4]
     return group
 

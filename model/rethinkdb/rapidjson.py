@@ -116,11 +116,9 @@ def _count_keys(value: Any, pace: MaybeYield) -> int:
         return len(value) + sum(
             _count_keys(item, pace) for item in stepwise(value.values(), pace) if item.__class__ in _CONTAINERS
         )
-    return (
-        sum(_count_keys(item, pace) for item in stepwise(value, pace) if item.__class__ in _CONTAINERS)
-        if value.__class__ is list
-        else 0
-    )
+    if value.__class__ is list:
+        return sum(_count_keys(item, pace) for item in stepwise(value, pace) if item.__class__ in _CONTAINERS)
+    return 0
 
 
 def _integer(digits: str) -> int | float:

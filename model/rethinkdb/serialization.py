@@ -29,19 +29,8 @@ MAX_DATUM_DEPTH = 100
 _MAX_INTEGER = 2**53
 _MAX_VARINT_SHIFT = 63
 _unpack_double = struct.Struct("<d").unpack_from
-(
-    _ARRAY,
-    _BOOL,
-    _NULL,
-    _DOUBLE,
-    _OBJECT,
-    _STR,
-    _INT_NEGATIVE,
-    _INT_POSITIVE,
-    _BINARY,
-    _BUF_ARRAY,
-    _BUF_OBJECT,
-) = range(1, 12)
+_ARRAY, _BOOL, _NULL, _DOUBLE, _OBJECT, _STR = range(1, 7)
+_INT_NEGATIVE, _INT_POSITIVE, _BINARY, _BUF_ARRAY, _BUF_OBJECT = range(7, 12)
 
 
 class NotUtf8(UnfitArchive):
@@ -60,7 +49,6 @@ class SerialReader:
         return len(self.data) - self.offset
 
     def read_bytes(self, size: int) -> bytes:
-        """The next `size` bytes."""
         if size < 0 or size > self.remaining:
             raise UnfitArchive(f"{size} bytes expected at offset {self.offset}, {self.remaining} are left.")
         start = self.offset

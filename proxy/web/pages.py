@@ -30,11 +30,8 @@ from rewinddb.reql.terms.help import HELP
 MayRead = Callable[[str, str, str], bool]
 """(user, database, table) -> whether the user may read it."""
 
-_TABLE_BY_LABEL: Final = {
-    "vault": "vaults",
-    "member": "members",
-    "source": "sources",
-}  # metric label -> the system table whose read permission it requires
+# Metric label -> the system table whose read permission it requires.
+_TABLE_BY_LABEL: Final = {"vault": "vaults", "member": "members", "source": "sources"}
 
 _CONTENT_SECURITY_POLICY: Final = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; "
@@ -106,8 +103,6 @@ class _MetricPart(Collector):
 
 @dataclass(frozen=True)
 class StaticFile:
-    """A static file."""
-
     content: bytes
     headers: dict[str, str]
 

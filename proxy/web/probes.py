@@ -36,11 +36,9 @@ class ProbesOnly(resource.Resource):
         self._path = path.encode()
 
     def render(self, request: Any) -> bytes:
-        return (
-            answer_probe(request, ServerState.STARTING)
-            if is_probe(request, self._path)
-            else error_response(request, STARTING)
-        )
+        if is_probe(request, self._path):
+            return answer_probe(request, ServerState.STARTING)
+        return error_response(request, STARTING)
 
 
 class _ClosingFactory(WrappingFactory):

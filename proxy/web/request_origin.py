@@ -85,13 +85,10 @@ def request_origin(request: Any, own_names: Collection[str], configured_names: C
     is_this_server = is_local or ((name in own_names or _is_ip(name)) and port == own_port)
     # By default nginx forwards with HTTP/1.0 and adds no header. Simple scrapers look the same, and only read metrics.
     is_proxied = _has_proxy_header(request) or (is_http_1_0 and not _is_scrape(request))
-    return RequestOrigin(
-        has_own_name,
-        is_proxied,
-        is_this_server and not is_proxied,
-        by_tls or scheme == "https" or _forwarded_value(request, "proto").partition(",")[0].strip().lower() == "https",
-        _client_address(request, peer),
-    )
+    forwarded_scheme = _forwarded_value(request, "proto").partition(",")[0].strip().lower()
+    is_secure = by_tls or "https" in (scheme, forwarded_scheme)
+    address = _client_address(request, peer)
+    return RequestOrigin(has_own_name, is_proxied, is_this_server and not is_proxied, is_secure, address)
 
 
 def split_host(host: str) -> tuple[str, str]:

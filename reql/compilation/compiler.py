@@ -407,11 +407,8 @@ class Compiler:
             seen.discard(IMPLICIT_ROW)
         seen_outside |= seen
         variables = {name: outer.variables[name] for name in seen if name is not IMPLICIT_ROW}
-        return (
-            slots,
-            body,
-            Captures(variables, outer.implicit_depth, outer.implicit_slot if IMPLICIT_ROW in seen else -1),
-        )
+        implicit_slot = outer.implicit_slot if IMPLICIT_ROW in seen else -1
+        return slots, body, Captures(variables, outer.implicit_depth, implicit_slot)
 
 
 def _yielding(run: Run) -> Run:

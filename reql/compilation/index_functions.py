@@ -93,7 +93,6 @@ def index_values(function: Func, multi: bool, row: Any) -> list[Any]:
 
 
 def values_in_index(function: Func, rows: list[Any], multi: bool) -> list[list[Any]]:
-    """Returns the indexed values of each row."""
     return [
         [] if value is FAILED else _indexable(value) if multi and value.__class__ is list else _indexable([value])
         for value in _values(function, rows)

@@ -6,17 +6,14 @@ read raises.
 """
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
 
+from rewinddb.model.catalog import Table
 from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.errors import Overloaded
 from rewinddb.reql.context.disk import Load, RowChange, ScanChunk
+from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.no_fibers import ATOMIC, NoFiber
 from rewinddb.reql.context.read_state import NEVER_YIELDS
-
-if TYPE_CHECKING:
-    from rewinddb.model.catalog import Table
-    from rewinddb.reql.context.env import Env
 
 
 class NeedsDisk(Overloaded):

@@ -278,7 +278,6 @@ class Subscription:
 
     @property
     def queued_count(self) -> int:
-        """The number of queued changes."""
         return self.tail.count - self.at.count - self.dropped_of_next + len(self.backlog or ())
 
     @property

@@ -92,7 +92,6 @@ class _TableChannels:
         return channel
 
     def remove(self, selector: Hashable) -> None:
-        """Removes the channel of a selector."""
         if isinstance(selector, tuple):
             channel = self.routed.pop(selector)
             for space, ranges in selector:

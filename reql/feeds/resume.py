@@ -148,11 +148,8 @@ def check_erased_keys(env: Env, names: Mapping[int, str], after: Progress, until
 
 def _knows_erased_keys(env: Env, table_id: int, first: int, until: int) -> bool:
     """Entries from a vault hide even the keys of erased rows. An erasure's own entry names only those that it found."""
-    erasures = [
-        one
-        for one in ERASURE_LIST.all(env.data.catalog).values()
-        if one.log_index >= first and table_id in dict(one.tables)
-    ]
+    listed = ERASURE_LIST.all(env.data.catalog).values()
+    erasures = [one for one in listed if one.log_index >= first and table_id in dict(one.tables)]
     #     position ── delete of row 7 ── erasure of row 7
     #
     # The erasure found no row to delete, and the vault hides the key of the earlier delete. No entry can then make the

@@ -87,12 +87,8 @@ class ErrorFreeTests:
         return True
 
     def _is_safe(self, raw: Any, depth: int = 0) -> bool:
-        if (
-            raw.__class__ in _SCALARS
-            or raw.__class__ is Parameter
-            or raw == _EMPTY_ARRAY
-            or self._path(raw) is not None
-        ):
+        is_literal = raw.__class__ in _SCALARS or raw.__class__ is Parameter or raw == _EMPTY_ARRAY
+        if is_literal or self._path(raw) is not None:
             return True
         if raw.__class__ is not list or depth > MAX_DEPTH or not (parts := plain_arguments(raw, raw[0])):
             return False

@@ -152,24 +152,16 @@ def _walk(raw: Any, variable: Any, found: list[tuple[Any, ...]], steps: tuple[An
         return
     if term == Term.DATUM:
         return
-    if (
-        has_trait(term, NAMES_FIELDS)
-        and arguments.__class__ is list
-        and is_row(arguments[0], variable)
-        and len(raw) == 2
-    ):
+    names_fields = has_trait(term, NAMES_FIELDS) and arguments.__class__ is list
+    if names_fields and is_row(arguments[0], variable) and len(raw) == 2:
         names = arguments[1:]
         if any(name.__class__ is not str for name in names):
             raise _ReadsWholeRow
         later = steps if term in _FIELD_ACCESS else (Test.PRESENCE,) if term == Term.HAS_FIELDS else ()
         found += [(name, *later) for name in names]
         return
-    if (
-        len(raw) == 2
-        and arguments.__class__ is list
-        and arguments
-        and (inner := _steps_into(term, arguments[1:], steps))
-    ):
+    has_only_arguments = len(raw) == 2 and arguments.__class__ is list
+    if has_only_arguments and arguments and (inner := _steps_into(term, arguments[1:], steps)):
         _walk(arguments[0], variable, found, inner)
         for other in arguments[1:]:
             _walk(other, variable, found)

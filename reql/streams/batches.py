@@ -176,11 +176,9 @@ class ResponseBatch:
             self._is_parallelizable = (
                 rows <= MAX_PARALLEL_SCAN_ROWS and self._size * SPARSE_BATCH_DIVISOR <= self._limits[1]
             )
-        return (
-            ResponseBatch([], 1, (UNBOUNDED, DEFAULT_BATCH_BYTES, inf), self._now_s)
-            if self._is_parallelizable
-            else None
-        )
+        if not self._is_parallelizable:
+            return None
+        return ResponseBatch([], 1, (UNBOUNDED, DEFAULT_BATCH_BYTES, inf), self._now_s)
 
     def partial_result(self, env: Env) -> list[bytes]:
         return self.items

@@ -118,7 +118,6 @@ def reads_of(operations: Sequence[Operation], final: Fields | None = None) -> Ro
 
 
 def function_growth(func: Any, env: Env) -> float:
-    """Returns the growth factor of a row function."""
     if func is None or func.compiled_body is None or len(func.slots) != 1:
         return inf
     return growth_of(func.compiled_body, func.slots[0], env.params)

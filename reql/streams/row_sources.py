@@ -156,12 +156,8 @@ class AggregationState:
         end = self._terminal.end
         if self._groups is None:
             return end(env, self._accumulator)
-        return Grouped(
-            {
-                key: (group, end(env, group_value))
-                for key, (group, group_value) in stepwise(self._groups.items(), env.pace)
-            }
-        )
+        groups = stepwise(self._groups.items(), env.pace)
+        return Grouped({key: (group, end(env, group_value)) for key, (group, group_value) in groups})
 
     def part(self, env: Env) -> AggregationState | None:
         split = self._terminal.split_for_parallel_scan()

@@ -68,11 +68,8 @@ def may_be_slow_per_row(
         first, *others = raw[1] or [None]
         if any(may_be_slow_per_row(other, pace, in_function) for other in stepwise(others, pace)):
             return True
-        if (
-            len(raw) > 2
-            and raw[2].__class__ is dict
-            and any(may_be_slow_per_row(v, pace, in_function) for v in raw[2].values())
-        ):
+        has_optargs = len(raw) > 2 and raw[2].__class__ is dict
+        if has_optargs and any(may_be_slow_per_row(v, pace, in_function) for v in raw[2].values()):
             return True
         raw, finds_rows = first, has_trait(int(term), FINDS_ROWS)
     return raw.__class__ is dict and any(

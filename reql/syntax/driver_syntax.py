@@ -39,8 +39,6 @@ class _NotWritable(Exception):
 
 
 class DriverSyntax(ABC):
-    """The syntax of one driver."""
-
     @abstractmethod
     def name(self, snake_case: str) -> str: ...
 

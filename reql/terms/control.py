@@ -209,13 +209,10 @@ def implicit_var(compiler: Compiler, raw: list[Any], path: Path) -> Node:
     if arguments or optargs:
         raise ReqlCompileError("Expected no arguments or optional arguments on implicit variable term.", path)
     scope = compiler.scope
+    if scope.implicit_depth == 0:
+        raise ReqlCompileError("r.row is not defined in this context.", path)
     if scope.implicit_depth != 1:
-        raise ReqlCompileError(
-            "r.row is not defined in this context."
-            if scope.implicit_depth == 0
-            else "Cannot use r.row in nested queries.  Use functions instead.",
-            path,
-        )
+        raise ReqlCompileError("Cannot use r.row in nested queries.  Use functions instead.", path)
     slot = compiler.slot_of_row()
     node = Node(lambda env: env.slots[slot], Term.IMPLICIT_VAR, path, raw)
     node.slot = slot

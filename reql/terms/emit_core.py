@@ -290,11 +290,8 @@ def _merge_layers(generator: CodeGenerator, merged: Expression, layers: list[Nod
     for layer in layers:
         merged = generator.assign(merged)
         layer_body = layer.arguments[0] if layer.term == Term.FUNC else layer
-        if (
-            layer_body.term == Term.MAKE_OBJ
-            and d.PTYPE_KEY not in layer_body.optargs
-            and layer_body.constant is MISSING
-        ):
+        is_plain_object = layer_body.term == Term.MAKE_OBJ and d.PTYPE_KEY not in layer_body.optargs
+        if is_plain_object and layer_body.constant is MISSING:
             if layer.term == Term.FUNC:
                 with generator.variables(layer, merged):
                     merged = _merge_fields(generator, merged, layer_body.optargs)

@@ -1,6 +1,7 @@
 """Join terms: inner_join, outer_join, eq_join and zip (terms/rewrites.cc, datum_stream/eq_join)."""
 
 from collections.abc import Callable, Iterable, Iterator, Set
+from functools import partial
 from itertools import chain, islice, product
 from typing import Any, Final
 
@@ -170,12 +171,7 @@ def _join(id: Term, name: str, pairs_of: Callable[[Any, Condition, RightSide], P
         def run(env: Env) -> Any:
             value = nodes[0].run(env)
             if value.__class__ is Grouped:
-                return convert_at_path(
-                    lambda env, grouped: over_groups(env, grouped, lambda group_value: apply(env, group_value)),
-                    env,
-                    value,
-                    path,
-                )
+                return convert_at_path(partial(over_groups, apply=partial(apply, env)), env, value, path)
             return apply(env, value)
 
         def apply(env: Env, value: Any) -> Any:

@@ -242,14 +242,8 @@ def _arithmetic(id: Term, apply: Callable[[Any, Any, Any], Any], traits: int) ->
         return total
 
     fast = _FAST.get(id)
-    _chain(
-        id,
-        "1..*",
-        loop,
-        frozenset() if fast is None else _NUMBERS,
-        fast or operator.add,
-        CHEAP | KEY_EXPRESSION | traits,
-    )
+    kinds = frozenset() if fast is None else _NUMBERS
+    _chain(id, "1..*", loop, kinds, fast or operator.add, CHEAP | KEY_EXPRESSION | traits)
 
 
 def _fast_add(left: Any, right: Any) -> Any:

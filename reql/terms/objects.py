@@ -72,16 +72,8 @@ def _field_getter(env: Env, key: str) -> Callable[[dict[str, Any]], Any]:
     return lambda obj: field(obj, key)
 
 
-_OF_ONE_FIELD: Final = (
-    KEY_EXPRESSION
-    | PASSES_CHANGES
-    | NAMES_FIELDS
-    | RETURNS_PARTS
-    | TAKES_OBJECT
-    | ENDS_WITH_NAME
-    | INLINABLE
-    | SIZE_OF_FIRST
-)
+_READS_NAMED_FIELD: Final = NAMES_FIELDS | RETURNS_PARTS | TAKES_OBJECT | ENDS_WITH_NAME
+_OF_ONE_FIELD: Final = _READS_NAMED_FIELD | KEY_EXPRESSION | PASSES_CHANGES | INLINABLE | SIZE_OF_FIRST
 
 obj_or_seq(Term.GET_FIELD, "get_field", "2", poly=SKIP_MAP, takes=(as_string,), traits=PROPAGATES_ROWS | _OF_ONE_FIELD)(
     _field_getter

@@ -171,7 +171,6 @@ class Predicate:
         return [] if condition is None else condition.alternatives(self.func.env)
 
     def holds(self, row: Any) -> bool:
-        """Whether it holds for one row."""
         func = self.func
         try:
             if func.matches_object:

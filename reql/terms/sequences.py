@@ -1,6 +1,7 @@
 """Sequence transformations and generators: map, concat_map, filter and range (terms/seq.cc)."""
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import islice
 from typing import Any, Final, NamedTuple
 
@@ -261,12 +262,7 @@ def filter_(compiler: Compiler, raw: list[Any], path: Path) -> Node:
             value, condition = _spread(env, nodes, value, path)
             return _filter(env, value, condition, (), path, default)
         if value.__class__ is Grouped:
-            return convert_at_path(
-                lambda env, grouped: over_groups(env, grouped, lambda group_value: apply(env, group_value)),
-                env,
-                value,
-                path,
-            )
+            return convert_at_path(partial(over_groups, apply=partial(apply, env)), env, value, path)
         return apply(env, value)
 
     def apply(env: Env, value: Any) -> Any:

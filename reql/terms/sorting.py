@@ -118,7 +118,6 @@ class Sorter:
 
 
 def sort_rows(rows: Rows, sort_keys: list[SortKey]) -> Rows:
-    """The rows in order."""
     sorter = Sorter(sort_keys)
     sorter.add_rows(rows, rows)
     return sorter.rows()

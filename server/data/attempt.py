@@ -341,11 +341,8 @@ class EarlierAttempt(AttemptRows):
 
 
 def limit_exceeded(allowed: str, setting: str) -> AtomicAbort:
-    return AtomicAbort(
-        ReqlResourceLimitError(
-            f"An atomic query may {allowed} at most (setting `limits.{setting}`).  Nothing was written."
-        )
-    )
+    message = f"An atomic query may {allowed} at most (setting `limits.{setting}`).  Nothing was written."
+    return AtomicAbort(ReqlResourceLimitError(message))
 
 
 def _size(original: bytes | None, row: bytes | None) -> int:

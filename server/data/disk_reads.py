@@ -126,11 +126,9 @@ class DiskReads:
         plan_holders = partial(self._plan_holders, prefix, ranges)
         load = plan_holders() if entries is None else partial(_load_in_turn, entries, plan_holders)
         self._count(table_id, len(ranges), load)
-        return (
-            None
-            if load is None
-            else self._order.ordered(load, [prefix + key for key, *_ in changes], holds=True, query=query)
-        )
+        if load is None:
+            return None
+        return self._order.ordered(load, [prefix + key for key, *_ in changes], holds=True, query=query)
 
     def _plan_holders(self, prefix: bytes, ranges: Sequence[tuple[bytes, bytes]]) -> Load | None:
         """Plans the load of the first row in each range of index entries."""

@@ -116,14 +116,8 @@ class UniqueBuilds:
             self._revision, self._unfinished = catalog.revision, unfinished_builds(catalog)
         for table_id, index_id in set(before).intersection(self._unfinished):
             if index_id not in self._running:
-                resume = partial(
-                    self.finish,
-                    table_id,
-                    index_id,
-                    WritingQuery("", "", RESUME_QUERY),
-                    partial(waiting.pause, self._fibers),
-                    may_read=False,
-                )
+                query, pause = WritingQuery("", "", RESUME_QUERY), partial(waiting.pause, self._fibers)
+                resume = partial(self.finish, table_id, index_id, query, pause, may_read=False)
                 self._fibers.run_task(resume).addErrback(_log_failure)
 
 

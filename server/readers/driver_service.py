@@ -64,12 +64,8 @@ def query_log_of(settings: Settings, catalog: Catalog) -> QueryLog:
 
 
 def defaults_of(settings: Settings) -> QueryDefaults:
-    return QueryDefaults(
-        settings.limits.array_limit,
-        settings.writes.durability,
-        settings.writes.hooks,
-        settings.reql.filter_uses_indexes,
-    )
+    limits, writes = settings.limits, settings.writes
+    return QueryDefaults(limits.array_limit, writes.durability, writes.hooks, settings.reql.filter_uses_indexes)
 
 
 def _is_replaced(catalog: Catalog) -> bool:

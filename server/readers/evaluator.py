@@ -103,14 +103,9 @@ class ReaderForwarder(Forwarder):
         catalog: Catalog,
         on_forwarded: Callable[[int], None],
     ) -> None:
+        queries = QueryChannel(channel)
         super().__init__(
-            evaluator,
-            QueryChannel(channel),
-            own_id=READER,
-            leader=lambda: SERVER,
-            silent_ms=lambda: 0,
-            pool=pool,
-            catalog=catalog,
+            evaluator, queries, own_id=READER, leader=lambda: SERVER, silent_ms=lambda: 0, pool=pool, catalog=catalog
         )
         self._on_forwarded = on_forwarded
 

@@ -52,7 +52,6 @@ class StatePublisher:
         )
 
     def applied(self, log_index: int) -> None:
-        """Publishes the applied index."""
         slots = self._slots
         if log_index == slots[APPLIED]:
             return

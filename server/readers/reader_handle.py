@@ -234,7 +234,6 @@ class ReaderSet:
         self._exited_queries_total += reader.status.queries_total
 
     def broadcast(self, kind: MessageKind, body: Any) -> None:
-        """Broadcasts a message to all readers."""
         for reader in self._readers:
             reader.channel.send(kind, body)
 

@@ -31,18 +31,12 @@ class ReaderQueries:
 
     def running(self, query_id: str = "") -> list[RunningQuery]:
         """The running queries and open streams of all readers, or only the one with this ID."""
-        return [
-            msgspec.convert(query, RunningQuery)
-            for queries in self._request_all(RUNNING, query_id)
-            for query in queries
-        ]
+        responses = self._request_all(RUNNING, query_id)
+        return [msgspec.convert(query, RunningQuery) for queries in responses for query in queries]
 
     def connections(self, connection_id: str = "") -> list[OpenConnection]:
-        return [
-            msgspec.convert(row, OpenConnection)
-            for rows in self._request_all(CONNECTIONS, connection_id)
-            for row in rows
-        ]
+        responses = self._request_all(CONNECTIONS, connection_id)
+        return [msgspec.convert(row, OpenConnection) for rows in responses for row in rows]
 
     def collect_stats(self) -> None:
         """Makes the readers report their latest queries now. Those of a late one count at its next report."""

@@ -144,12 +144,8 @@ class RecordingData(ReadOnlyData):
             self._read[table_id] = {Whole.ROWS}
         self._rows_left -= rows
         if self._rows_left < 0:
-            raise QueryAborted(
-                ReqlResourceLimitError(
-                    f"A live query may read {self._max_rows:,} rows at most (setting `limits.live_rows`).  "
-                    "Narrow it with an index."
-                )
-            )
+            limit = f"A live query may read {self._max_rows:,} rows at most (setting `limits.live_rows`)."
+            raise QueryAborted(ReqlResourceLimitError(f"{limit}  Narrow it with an index."))
 
 
 def _covered(low: bytes | None, high: bytes | None, last: bytes, reverse: bool) -> Range:
