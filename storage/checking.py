@@ -17,7 +17,15 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
 from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
-from rewinddb.storage import catalog_documents
+from rewinddb.storage.catalog_documents import (
+    INDEXES_HIGH,
+    KEPT_HIGH,
+    KEPT_LOW,
+    NEXT_ID_KEY,
+    TABLES_HIGH,
+    TABLES_LOW,
+    load_catalog,
+)
 from rewinddb.storage.engine import scan
 from rewinddb.storage.frozen_copy import stand_in
 from rewinddb.storage.layout import PREFIX_BYTES, STARTUP_RANGES, count_key, prefix_end, sindex_prefix, table_prefix
@@ -122,7 +130,7 @@ def affected_objects(directory: Path, name: str, scratch: Path) -> Generator[int
     """
     with closing(RocksReader(directory, SETTINGS)) as reader:
         _read_startup_ranges(reader)
-        catalog_documents.load_catalog(reader, catalog := Catalog())
+        load_catalog(reader, catalog := Catalog())
         spans = [(one.first_key[:PREFIX_BYTES], one.last_key) for one in reader.files() if one.name.lstrip("/") == name]
     objects = {
         prefix: text for prefix, text in _objects(catalog) if any(first <= prefix <= last for first, last in spans)
@@ -152,15 +160,8 @@ def _objects(catalog: Catalog) -> Iterator[tuple[bytes, str]]:
 
 def files_with_dropped_keys(reader: RocksReader) -> list[Path]:
     """The files that may hold a dropped table or index. A scan skips those keys, but a compaction may read them."""
-    live = {
-        int.from_bytes(key[-4:], "big")
-        for key, _ in scan(reader, catalog_documents.TABLES_LOW, catalog_documents.INDEXES_HIGH)
-    }
-    dropped = [
-        one
-        for one in range(1, int.from_bytes(reader.get(catalog_documents.NEXT_ID_KEY) or b"", "big"))
-        if one not in live
-    ]
+    live = {int.from_bytes(key[-4:], "big") for key, _ in scan(reader, TABLES_LOW, INDEXES_HIGH)}
+    dropped = [one for one in range(1, int.from_bytes(reader.get(NEXT_ID_KEY) or b"", "big")) if one not in live]
     prefixes = [*map(sindex_prefix, dropped), *map(table_prefix, dropped), _END]
     return [
         reader.directory / file.name.lstrip("/")
@@ -188,10 +189,7 @@ class KeyScan:
         return self.position == _END
 
     def read(self, reader: RocksReader) -> Steps:
-        documents = chain(
-            scan(reader, catalog_documents.TABLES_LOW, catalog_documents.TABLES_HIGH),
-            scan(reader, catalog_documents.KEPT_LOW, catalog_documents.KEPT_HIGH),
-        )
+        documents = chain(scan(reader, TABLES_LOW, TABLES_HIGH), scan(reader, KEPT_LOW, KEPT_HIGH))
         for table_id in sorted(int.from_bytes(key[-4:], "big") for key, _ in documents):
             yield from self._read_others(reader, table_prefix(table_id))
             yield from self._read_table(reader, table_id)
@@ -216,7 +214,7 @@ class KeyScan:
             yield size
         if is_whole and count != (stored := int.from_bytes(reader.get(count_key(table_id)) or b"", "big")):
             self.position = low
-            catalog_documents.load_catalog(reader, catalog := Catalog())
+            load_catalog(reader, catalog := Catalog())
             name = table_name(catalog, catalog.stored_table(table_id))
             raise Miscounted(f"the table {name} has {count} rows, but {stored} were counted")
         if is_whole and self._with_digests:
