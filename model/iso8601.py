@@ -159,7 +159,7 @@ def default_zone(text: str) -> str:
     raise ReqlQueryLogicError(f"Invalid ISO 8601 timezone: `{shown}`.")
 
 
-def parse(text: str, default_timezone: str) -> DateTimeParts:
+def parse(text: str) -> DateTimeParts:
     """Parses a date, or a date and time separated by `T`."""
     day, separator, rest = text.partition("T")
     parts = _date(day)

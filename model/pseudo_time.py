@@ -219,7 +219,7 @@ def from_iso8601(text: str, default_timezone: str = "") -> dict[str, Any]:
     plain = _from_plain_iso8601(text)
     if plain is not None:
         return plain
-    parts = iso8601.parse(text, default_timezone)
+    parts = iso8601.parse(text)
     if parts.week_date:
         raise ReqlQueryLogicError(
             "Due to limitations in the boost time library we use for parsing, we cannot support ISO week dates right "

@@ -345,7 +345,7 @@ def reql_strings(directory):
     from rewinddb.model import iso8601
     from rewinddb.reql.feeds.positions import parse_position
 
-    parsers = on_text(lambda text: iso8601.parse(text, "Z"), parse_position)
+    parsers = on_text(iso8601.parse, parse_position)
     seeds = [b"2020-02-29T12:30:59.123+01:00", b"2020123T1230Z", b"2020-W05-3", b"00:1f-2", b"00:1f-2.1t3i4,20-0t5"]
     return Target(parsers, seeds, (ReqlError,))
 
