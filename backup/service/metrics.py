@@ -1,6 +1,6 @@
 """Prometheus metrics for backups, computed at scrape time from existing state."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
@@ -43,19 +43,26 @@ class BackupCollector(Collector):
             yield _gauge("drill_restore_seconds", "Restore time measured by the last drill.", seconds)
 
 
-def _vault_metrics(vaults: Sequence[VaultSummary]) -> Iterator[GaugeMetricFamily]:
-    def gauge(name: str, text: str, value_of: Callable[[VaultSummary], float | None]) -> GaugeMetricFamily:
-        family = GaugeMetricFamily(f"rewinddb_vault_{name}", text, labels=["vault"])
-        for vault in vaults:
-            if (value := value_of(vault)) is not None:
-                family.add_metric([vault.name], value)
-        return family
-
-    yield gauge("gap_seconds", "Archive lag: the seconds of changes that a vault lacks.", lambda vault: vault.gap_s)
-    yield gauge("shipped_index", "The last entry in a vault.", lambda vault: vault.shipped_index)
-    yield gauge("shipped_bytes", "Bytes of log archived since the server started.", lambda vault: vault.shipped_bytes)
-    yield gauge("up", "Whether the log can be archived to a vault.", lambda vault: vault.is_up)
-    yield gauge("images", "Number of backups of the whole server in a vault.", lambda vault: vault.images)
+def _vault_metrics(vaults: Iterable[VaultSummary]) -> Iterator[GaugeMetricFamily]:
+    gap = GaugeMetricFamily(
+        "rewinddb_vault_gap_seconds", "Archive lag: the seconds of changes that a vault lacks.", labels=["vault"]
+    )
+    index = GaugeMetricFamily("rewinddb_vault_shipped_index", "The last entry in a vault.", labels=["vault"])
+    shipped = GaugeMetricFamily(
+        "rewinddb_vault_shipped_bytes", "Bytes of log archived since the server started.", labels=["vault"]
+    )
+    up = GaugeMetricFamily("rewinddb_vault_up", "Whether the log can be archived to a vault.", labels=["vault"])
+    images = GaugeMetricFamily(
+        "rewinddb_vault_images", "Number of backups of the whole server in a vault.", labels=["vault"]
+    )
+    for vault in vaults:
+        gap.add_metric([vault.name], vault.gap_s)
+        index.add_metric([vault.name], vault.shipped_index)
+        shipped.add_metric([vault.name], vault.shipped_bytes)
+        up.add_metric([vault.name], vault.is_up)
+        if vault.images is not None:
+            images.add_metric([vault.name], vault.images)
+    yield from (gap, index, shipped, up, images)
 
 
 def _gauge(name: str, text: str, value: float) -> GaugeMetricFamily:
