@@ -282,6 +282,8 @@ def parse_table_option(text: str) -> TableName:
 
 def parse_field_names(text: str | None) -> tuple[str, ...] | None:
     """Splits a comma-separated list without trimming. A name that contains a comma is quoted as in CSV."""
+    if text == "":
+        raise BadSetting("The list of field names is empty.", "Name the fields, or leave out the option.")
     if not text or '"' not in text:
         return tuple(text.split(",")) if text else None
     try:

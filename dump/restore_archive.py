@@ -5,6 +5,7 @@ then read twice, first for the .info members only. From a pipe, such rows are bu
 SPOOL_BYTES in an unnamed file. Rows for existing tables with unique indexes are also read in advance (`key_exchange`),
 for which a piped archive is copied to such a file.
 
+With `--force`, a file's checksums are verified in a pass of their own.
 Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
 """
 
@@ -204,6 +205,8 @@ class _ArchiveRestore:
                 self._options = replace(self._options, renames=self._options.renames.resolve(self._table_names()))
                 for old, new in self._options.renames.as_texts().items():
                     self._context.notify(f"Restoring {old} as {new}.")
+            if self._options.force and not self._options.keep_partial and (self._options.file or self._piped):
+                self._verify_ahead()
             if self._exchange.tables:
                 self._exchange.plan(self._read_rows_for)
             if self._options.file is not None and not self._begins_with_contents():
@@ -287,6 +290,18 @@ class _ArchiveRestore:
             if path.table is not None:
                 names.add(path.table)
         return names
+
+    def _verify_ahead(self) -> None:
+        """Reads the archive to its end, since rows that replace those of an existing table stay after an error."""
+        hashes, manifest = {}, None
+        for path, member in self._members(bar=False):
+            if path.kind == "manifest":
+                manifest = parse_manifest(member.read_all(MAX_MANIFEST_BYTES))
+            elif path.kind not in ("contents", "info"):
+                hashes[path.table] = digest = hashlib.sha256()
+                while chunk := member.read(_READ_BYTES):
+                    digest.update(chunk)
+        self._check_manifest(manifest, lambda name, known: name in hashes and hashes[name].hexdigest() == known.sha256)
 
     def _begins_with_contents(self) -> bool:
         first = next(self._members(bar=False), None)  # None if the selection matches none of its tables
@@ -409,13 +424,14 @@ class _ArchiveRestore:
             raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is incomplete.")
         if self._contents is not None and self._manifest is None:
             raise UnfitArchive("The archive has no manifest at its end: it is incomplete.")
-        if self._manifest is None:
-            return
-        for text, expected in self._manifest.tables.items():
+        self._check_manifest(self._manifest, lambda name, known: self._checksums.get(name) == known)
+
+    def _check_manifest(
+        self, manifest: DumpManifest | None, matches: Callable[[TableName, TableChecksum], bool]
+    ) -> None:
+        for text, expected in manifest.tables.items() if manifest else ():
             name = TableName(*text.split(".", 1))
-            if not self._options.selection.holds(name.database, name.table or ""):
-                continue
-            if self._checksums.get(name) != expected:
+            if self._options.selection.holds(name.database, name.table or "") and not matches(name, expected):
                 raise UnfitArchive(
                     f"The rows of {name} do not match the manifest: the archive was changed or damaged after the dump.",
                     "If it was edited on purpose, unpack it, and load the files with `rewinddb import -d DIRECTORY`.",

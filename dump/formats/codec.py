@@ -11,27 +11,28 @@ placeholder and corrected later.
 """
 
 import bz2
+import gzip
 import io
 import lzma
 import struct
+import zlib
 from collections.abc import Callable
+from functools import partial
 from typing import IO, cast
 
 import zstandard
-from zlib_ng import gzip_ng, zlib_ng
+from zlib_ng import zlib_ng
 
 from rewinddb.dump.formats.file_types import SNIFF_BYTES, detect_compression, reject_unsupported_type
 from rewinddb.model.errors import UnfitArchive
 
-TRUNCATED_HINT = "Copy or download it again; --keep-partial keeps the rows that can be read."
+TRUNCATED_HINT = "Copy or download it again; --keep-partial keeps the rows that can be read, even damaged ones."
 GZ_LEVEL, ZST_LEVEL = 6, 3
 _MAX_STORED_BLOCK = 0xFFFF
 _MAX_LZMA_MEMORY = 256 << 20
 _MAX_ZST_WINDOW = 128 << 20
 _ZST_INPUT_BYTES = 1 << 10  # expands to at most 32 MiB
 _READ_BYTES = 1 << 18
-_ZLIB_ERROR = cast(type[Exception], zlib_ng.error)  # the library's stub declares an instance
-_DECOMPRESSION_ERRORS = (OSError, EOFError, _ZLIB_ERROR, lzma.LZMAError, zstandard.ZstdError, MemoryError)
 
 
 class Codec:
@@ -132,14 +133,13 @@ def open_decompressed(raw: IO[bytes], name: str = "The archive", *, is_archive: 
     return content
 
 
-def _decompressing_reader(raw: IO[bytes], compression: str) -> IO[bytes]:
+def _decompressing_reader(raw: IO[bytes], compression: str) -> io.BufferedIOBase:
     if compression == "gz":
-        return cast(IO[bytes], gzip_ng.GzipNGFile(fileobj=raw))  # type: ignore[no-untyped-call]
-    if compression == "bz2":
-        return cast(IO[bytes], bz2.BZ2File(raw))
-    if compression == "xz":
-        return cast(IO[bytes], io.BufferedReader(_XzReader(raw), _READ_BYTES))
-    return cast(IO[bytes], io.BufferedReader(_ZstReader(raw), _READ_BYTES))
+        return gzip.GzipFile(fileobj=raw)  # that of zlib-ng discards its last buffer if the file is truncated
+    if compression == "zst":
+        return io.BufferedReader(_ZstReader(raw), _READ_BYTES)
+    new_xz = partial(lzma.LZMADecompressor, format=lzma.FORMAT_XZ, memlimit=_MAX_LZMA_MEMORY)
+    return io.BufferedReader(_StreamsReader(raw, new_xz if compression == "xz" else bz2.BZ2Decompressor), _READ_BYTES)
 
 
 class CountingReader:
@@ -172,16 +172,13 @@ class _PrefixedReader(io.RawIOBase):
         return len(data)
 
 
-class _XzReader(io.RawIOBase):
-    """An xz reader with a memory limit, which `lzma.LZMAFile` lacks."""
+class _StreamsReader(io.RawIOBase):
+    """Reads the streams of an xz or bz2 file. `LZMAFile` and `BZ2File` take a damaged later stream for the end."""
 
-    def __init__(self, raw: IO[bytes]) -> None:
+    def __init__(self, raw: IO[bytes], new: Callable[[], lzma.LZMADecompressor | bz2.BZ2Decompressor]) -> None:
         self._raw = raw
-        self._lzma = self._decompressor()
-
-    @staticmethod
-    def _decompressor() -> lzma.LZMADecompressor:
-        return lzma.LZMADecompressor(format=lzma.FORMAT_XZ, memlimit=_MAX_LZMA_MEMORY)
+        self._new = new
+        self._stream = new()
 
     def readable(self) -> bool:
         return True
@@ -190,17 +187,17 @@ class _XzReader(io.RawIOBase):
         data = b""
         while not data:
             source = b""
-            if self._lzma.eof:
-                source = self._lzma.unused_data
+            if self._stream.eof:
+                source = self._stream.unused_data
                 while not (source := source.lstrip(b"\0")):  # zeros may pad each stream
                     if not (source := self._raw.read(_READ_BYTES)):
                         return 0
-                self._lzma = self._decompressor()
-            elif self._lzma.needs_input:
+                self._stream = self._new()
+            elif self._stream.needs_input:
                 source = self._raw.read(_READ_BYTES)
                 if not source:
-                    raise EOFError("the xz stream ends too early")
-            data = self._lzma.decompress(source, max_length=len(buffer))
+                    raise EOFError("the stream ends too early")
+            data = self._stream.decompress(source, max_length=len(buffer))
         buffer[: len(data)] = data
         return len(data)
 
@@ -235,10 +232,11 @@ class _ZstReader(io.RawIOBase):
 class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
     """Converts the errors of a decompressing stream to UnfitArchive, naming the file."""
 
-    def __init__(self, stream: IO[bytes], name: str) -> None:
+    def __init__(self, stream: io.BufferedIOBase, name: str) -> None:
         self._stream = stream
         self._name = name
         self._start = b""
+        self._error: Exception | None = None
 
     def peek(self) -> bytes:
         """Returns the first bytes without consuming them."""
@@ -246,19 +244,25 @@ class _ErrorTranslatingReader(io.BufferedIOBase, IO[bytes]):
         return self._start
 
     def read(self, size: int | None = -1, /) -> bytes:
-        size = -1 if size is None else size
-        start, self._start = self._start, b""
-        if start and 0 <= size <= len(start):
-            self._start = start[size:]
-            return start[:size]
+        """Returns the bytes before an error first, so that `--keep-partial` gets them. The next call raises it."""
+        if size is None or size < 0:
+            return b"".join(iter(partial(self.read, _READ_BYTES), b""))
+        parts, self._start = [self._start[:size]], self._start[size:]
+        left = size - len(parts[0])
         try:
-            return start + self._stream.read(size if size < 0 else size - len(start))
-        except _DECOMPRESSION_ERRORS as error:
-            if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
-                raise UnfitArchive(
-                    f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",
-                    "Unpack it first, with `zstd -d --long=31`.",
-                ) from error
-            raise UnfitArchive(
-                f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT
-            ) from error
+            while left and self._error is None and (part := self._stream.read1(left)):
+                parts.append(part)
+                left -= len(part)
+        except (OSError, EOFError, zlib.error, lzma.LZMAError, zstandard.ZstdError, MemoryError) as error:
+            self._error = error
+        if self._error is not None and 0 < left == size:
+            raise self._translated(self._error) from self._error
+        return b"".join(filter(None, parts))
+
+    def _translated(self, error: Exception) -> UnfitArchive:
+        if isinstance(error, zstandard.ZstdError) and "too much memory" in str(error):
+            return UnfitArchive(
+                f"{self._name} needs too much memory: it has a window of more than {_MAX_ZST_WINDOW >> 20} MiB.",
+                "Unpack it first, with `zstd -d --long=31`.",
+            )
+        return UnfitArchive(f"{self._name} is truncated or damaged: {str(error).rstrip('.')}.", TRUNCATED_HINT)

@@ -228,7 +228,7 @@ class JsonRowSplitter:
         if gap.count(b",") > allowed:
             raise self._input_error("has an extra comma", text, start + gap.rindex(b","))
         if gap.strip(_SPACE + b","):
-            raise self._input_error("is not a list of rows", text, start)
+            raise self._input_error("is not a list of rows", text, end - len(gap.lstrip(_SPACE + b",")))
         self._last_token = _LastToken.ROW
 
     def _validate_row(self, text: bytes, start: int, end: int) -> bytes:

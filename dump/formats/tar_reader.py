@@ -32,7 +32,9 @@ class TarMember:
 
     def read(self, size: int) -> bytes:
         """Reads at most `size` bytes; b"" at the end."""
-        data = self._tar._read_exactly(min(size, self._left), "The data of " + self.name)
+        data = self._tar._stream.read(min(size, self._left, 1 << 20))
+        if size and self._left and not data:
+            raise _truncated("The data of " + self.name, self._left)
         self._left -= len(data)
         return data
 
@@ -40,10 +42,14 @@ class TarMember:
         """Reads all data. Raises UnfitArchive if it exceeds `max_bytes`."""
         if self.size > max_bytes:
             raise UnfitArchive(f"{self.name} has {self.size} bytes; the limit is {max_bytes}.")
-        return self.read(self.size)
+        return b"".join(iter(lambda: self.read(self.size), b""))
 
     def _skip(self) -> None:
         self._tar._discard(self._left + -self.size % _BLOCK)
+
+
+def _truncated(what: str, missing_bytes: int) -> UnfitArchive:
+    return UnfitArchive(f"The archive is truncated: {what} ends {missing_bytes} bytes too early.", TRUNCATED_HINT)
 
 
 class TarReader:
@@ -115,7 +121,7 @@ class TarReader:
         while left:
             data = self._stream.read(min(left, 1 << 20))
             if not data:
-                raise UnfitArchive(f"The archive is truncated: {what} ends {left} bytes too early.", TRUNCATED_HINT)
+                raise _truncated(what, left)
             parts.append(data)
             left -= len(data)
         return parts[0] if len(parts) == 1 else b"".join(parts)

@@ -225,6 +225,12 @@ def test_partial_rows_are_kept_only_with_keep_partial(load):
     assert server.run(r.table("t").count()) == 6
 
 
+def test_empty_list_of_fields_does_not_select_all(load):
+    server = FakeServer()
+    assert "list of field names is empty" in load(server, "t.json", '{"id": 1}', "--fields", "", code=2)
+    assert server.is_untouched()
+
+
 def test_unreadable_file_is_reported(load, tmp_path, monkeypatch):
     def fail(*arguments, **options):
         raise OSError(errno.EIO, "Input/output error")

@@ -158,6 +158,14 @@ def test_every_manifest_entry_is_verified(restore, change):
     assert server.is_untouched()
 
 
+def test_damaged_file_replaces_no_existing_row(restore):
+    server, changed = populated_server(), members()
+    before = server.tables()
+    changed["top/shop/orders.json"] = changed["top/shop/orders.json"].replace(b"Rome", b"Roma")
+    assert "shop.orders do not match" in restore(server, changed, "--force", code=1).stderr
+    assert server.tables() == before
+
+
 @pytest.mark.parametrize("way", ["file", "pipe"])
 def test_truncated_archive_with_keep_partial(restore, way):
     server, whole = FakeServer(), make_tar(members())

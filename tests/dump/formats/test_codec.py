@@ -37,7 +37,25 @@ def test_truncated_file_is_rejected(packing):
             unpacked((part + part)[:length])
 
 
-@pytest.mark.parametrize("packing", ["zst", "xz"])
+@pytest.mark.parametrize("packing", PACK)
+@pytest.mark.parametrize("at", [0, 100])
+def test_damaged_later_part_is_not_taken_for_the_end(packing, at):
+    part = zstandard.ZstdCompressor(write_checksum=True).compress(TEXT) if packing == "zst" else PACK[packing](TEXT)
+    damaged = part[:at] + bytes([part[at] ^ 4]) + part[at + 1 :]
+    with pytest.raises(UnfitArchive, match="truncated or damaged"):
+        unpacked(part + damaged + part)
+
+
+@pytest.mark.parametrize("packing", PACK)
+def test_bytes_before_a_truncation_are_returned_first(packing):
+    part = PACK[packing](TEXT)
+    stream = open_decompressed(io.BytesIO(part + part[:20]), "t.csv", is_archive=False)
+    assert stream.read(1 << 20) == TEXT
+    with pytest.raises(UnfitArchive, match="truncated"):
+        stream.read(1 << 20)
+
+
+@pytest.mark.parametrize("packing", ["zst", "xz", "bz2"])
 def test_parts_may_end_at_a_chunk_boundary(monkeypatch, packing):
     part = PACK[packing](TEXT)
     for size in (len(part) - 1, len(part), len(part) + 1):

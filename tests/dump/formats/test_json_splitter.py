@@ -174,6 +174,7 @@ def test_endless_white_space_is_not_buffered() -> None:
     ("text", "why"),
     [
         (b'[{"id":1} x {"id":2}]', "is not a list of rows: see line 1"),
+        (b'{"id":1}\nnull\n{"id":2}', "is not a list of rows: see line 2"),
         (b"// people\n[{}]", "begins neither with an array nor with an object, but with '// people': see line 1"),
         (b'{"id":1}\n' + b"x" * 50, rf"holds something other than objects: '{'x' * 40}\.\.\.': see line 2"),
         (b'[{"id":1}]\n[{"id":2}]\n', r"""continues after its end with '\[{"id":2}\]': see line 2\. Write each row"""),

@@ -67,7 +67,7 @@ def test_regular_files_are_found_and_extensions_apply_once(data, found, stream):
         (b"\xff" * 512, "The checksum in a header of the archive is not a number."),
         (entry(), "The archive is truncated. Copy"),
         (entry() + b"text", "A header ends 508 bytes too early."),
-        (entry(b"xyz")[:513], "The data of a ends 2 bytes too early."),
+        (entry(b"xyz")[:512], "The data of a ends 3 bytes too early."),
         (entry(b"xyz")[:1000], "A member ends 24 bytes too early."),
         (b"b" + entry()[1:] + END, "the checksum of a header is wrong."),
         (entry(size=b"\x80" + (1 << 61).to_bytes(11, "big")), "implausible size"),
