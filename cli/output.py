@@ -173,10 +173,16 @@ def format_rate(rows: int, seconds: float) -> str:
 def parse_key(text: str) -> Any:
     """Parses a primary key on the command line as JSON or, failing that, as a string."""
     try:
-        json.dumps(key := json.loads(text), allow_nan=False)  # Python also parses `NaN` and `Infinity`
-    except ValueError:
+        json.dumps(key := json.loads(text, parse_int=_exact_integer), allow_nan=False)  # Python also parses `NaN`
+    except ValueError, OverflowError:
         return text
     return key
+
+
+def _exact_integer(digits: str) -> int:
+    if float(value := int(digits)) != value:
+        raise ValueError("as a number, it would be rounded to the key of another row")
+    return value
 
 
 def omissions_of(document: Any) -> list[str]:

@@ -34,9 +34,10 @@ def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> lis
         for at, as_json, as_string in zip(positions, known[::2], known[1::2], strict=True):
             text, quoted = typed[at], json.dumps(typed[at])
             if as_json and as_string:
+                other = f"{text}.0" if keys[at].__class__ is int else f"{text} "  # the same value, in another text
                 raise ToolFailed(
-                    f"The key {text} is ambiguous, because {subject} has versions of both {text} and {quoted}.",
-                    f"Write {shlex.quote(quoted)} for the string, or {shlex.quote(text + ' ')} for the other.",
+                    f"The key {text} is ambiguous, because both {text} and {quoted} have versions in {subject}.",
+                    f"Write {shlex.quote(quoted)} for the string, or {shlex.quote(other)} for the other.",
                 )
             if not as_json and not as_string:
                 raise UnknownKey(

@@ -188,7 +188,7 @@ def choose_readings(conditions: Iterable[Condition], seen: set[tuple[Condition, 
         if len(readings) > 1:
             raise UnmatchedValue(
                 f"The value for `{one.subject}` is ambiguous, because rows have had it with and without quotes.",
-                """Write 'FIELD="7"' for a string, or FIELD=7.0 for a number.""",
+                """Write 'FIELD="7"' for a string, FIELD=7.0 for a number, or 'FIELD=true ' with a space.""",
             )
         chosen.append(Condition(one.field, readings, one.table))
     return chosen
@@ -215,7 +215,8 @@ def describe_moved(count: int, command: str, scope: str = "") -> list[str]:
 
 
 def describe_uncovered(tables: Sequence[str]) -> list[str]:
-    return [f"No condition covers {', '.join(sorted(tables))}, whose rows lack the field."] if tables else []
+    text = f"No condition covers {', '.join(sorted(tables))}, since each is for another table or another field."
+    return [text] if tables else []
 
 
 def describe_dropped(name: str) -> str:

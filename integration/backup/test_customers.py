@@ -233,3 +233,22 @@ def test_large_restore_of_a_customer_resumes_after_a_failover(tmp_path):
         done(conn, "undos", query=row["query"])
         assert TASKS.sum("n").run(conn) == 4000
         assert not done(conn, "restores", to=target, table="test.tasks", replace=True).get("rewritten")
+
+
+def test_rows_never_go_to_a_table_that_has_only_taken_over_the_name(server, command):
+    conn = server.connect()
+    target = fill(conn)
+    TENANTS.update({"plan": "free"}).run(conn)
+    TENANTS.config().update({"name": "clients"}).run(conn)
+    r.table("plans").config().update({"name": "tenants"}).run(conn)
+    restore = "restore", "--to", target, "--table", "test.tenants"
+
+    refusal = command(*restore, "--key", "7", expect=1).stderr
+    assert "test.tenants has been renamed to test.clients" in refusal
+    command(*restore, "--key", "7", "--as", re.search(r"\((.*=.*)\)", refusal)[1])
+    assert "is test.clients now" in command(*restore, "--where", "id=8", "--replace").stderr
+    assert list(r.table("clients")["plan"].run(conn)) == ["pro", "pro"]
+    assert list(TENANTS.run(conn)) == [{"id": "pro"}]
+
+    command(*restore, "--key", "7", "--as", "test.tenants=test.tenants")
+    assert TENANTS.get(7).run(conn) == {"id": 7, "plan": "pro"}

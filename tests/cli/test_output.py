@@ -10,8 +10,13 @@ import pytest
 from click.testing import CliRunner
 
 from rewinddb.cli.options import output_options
-from rewinddb.cli.output import Output, format_table
+from rewinddb.cli.output import Output, format_table, parse_key
 from rewinddb.model.errors import BadSetting, ToolFailed
+
+
+def test_key_that_a_number_would_round_is_a_string():
+    rounded = ["9007199254740993", "[1, 9007199254740993]", "9" * 400]
+    assert list(map(parse_key, ["9007199254740992", *rounded])) == [1 << 53, *rounded]
 
 
 def test_columns_are_aligned_by_display_width():

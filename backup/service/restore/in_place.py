@@ -107,15 +107,19 @@ class InPlace:
         catalog, ids = self._ports.data.catalog, set(plan.present_ids.values())
         in_databases = (one for one in catalog.tables.values() if catalog.database_name(one) in row.databases)
         newer = sorted((catalog.name_of(one), one.table_id) for one in in_databases if one.table_id not in ids)
-        present = (self.present.successors[one.source.uuid][1] for one in targets if str(one.source.name) not in gone)
-        uncovered = sorted({*plan.uncovered, *(name for name in present if name not in names)})
+        kept = (one.source for one in targets if str(one.source.name) not in gone)
+        present = {str(one.name): self.present.successors[one.uuid][1] for one in kept}
+        uncovered = sorted({*plan.uncovered, *(name for name in present.values() if name not in names)})
+        renamed = [
+            f"The table that was {old} at the target is {new} now." for old, new in present.items() if old != new
+        ]
         later = [name for name, table_id in newer if self._has_match(table_id, RowMatcher(plan.conditions, name))]
         omissions = [*map(describe_dropped, gone), *(_describe_later(name, row) for name in later)]
         return replace(
             row,
             restored=[name for name in names if name not in uncovered],
             uncovered=uncovered or UNSET,
-            warnings=[*(row.warnings or ()), *describe_uncovered(uncovered)],
+            warnings=[*(row.warnings or ()), *renamed, *describe_uncovered(uncovered)],
             incomplete=[*(row.incomplete or ()), *omissions] or UNSET,
         )
 

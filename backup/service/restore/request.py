@@ -76,7 +76,7 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
         where: restore only the rows that meet one of these conditions.
         rewritten: only the rows that differ are written (`row_rewrite`), by the query with the ID `query`.
         moved, moved_rows, refused, refused_rows: the first of the rows that `where` leaves alone, and their numbers.
-        uncovered: the tables whose rows have no field of `where`.
+        uncovered: the tables for which `where` has no condition on a field of their rows.
         moment: the time of the last entry at the target.
         plan, lines: the restore plan as JSON and, for a dry run, as text.
         into: the URL of the proxied cluster, if tables are restored there.

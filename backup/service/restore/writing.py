@@ -25,6 +25,7 @@ from rewinddb.backup.service.restore.grants import TableCopy, grant_effects, ref
 from rewinddb.backup.service.restore.provenance import restored_rows_effects, restored_table_effect
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, check_names_free, find_table
 from rewinddb.backup.service.restore.reuse import MustCopy, StoredTables
+from rewinddb.backup.service.table_successors import successor_of
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
@@ -416,11 +417,17 @@ def put_documents(
 ) -> RestoreJob:
     """Writes single documents into a table, in one entry with `row` as the job's outcome.
 
-    A dry run makes the same checks. Raises BadSetting if the table is missing or has another primary key.
+    A dry run makes the same checks. Raises BadSetting if the table is missing, renamed, or has another primary key.
     """
     data.catalog_lock.acquire()  # a rename rewrites the table's provenance too
     try:
-        table = find_table(data.catalog, target.name)
+        table, same = find_table(data.catalog, target.name), successor_of(data.catalog, target.source.uuid)
+        if same is not None and same is not table and not (row.renames or any(row.affixes)):
+            name = data.catalog.name_of(same)
+            raise BadSetting(
+                f"Table {target.name} has been renamed to {name} since the recovery target.",
+                f"Name the table that is to get the rows with `as` ({target.name}={name}).",
+            )
         if table is None:
             raise BadSetting(
                 f"Table {target.name} does not exist, so documents cannot be restored into it.",

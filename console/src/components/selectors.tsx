@@ -90,5 +90,7 @@ export const UntouchedRows = ({ of: report }: { of: RestoreJob }) => (
 /** For reports. A job says this in its warnings. */
 export const Uncovered = ({ tables = [] }: { tables: string[] | undefined }) =>
   tables.length === 0 ? null : (
-    <p class="muted wraps">No condition covers {tables.join(', ')}, whose rows lack the field.</p>
+    <p class="muted wraps">
+      No condition covers {tables.join(', ')}, since each is for another table or another field.
+    </p>
   );
