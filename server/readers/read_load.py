@@ -18,6 +18,9 @@ from rewinddb.server.readers.placement import BUSY_UTILIZATION, RARELY, driver_c
 from rewinddb.server.readers.reader_handle import ReaderHandle
 
 SUSTAINED_S: Final = 5  # required excess of busy seconds over other seconds
+# Scans that delay nobody else must last longer. Readers stay, and apply every later write again, which the few scans
+# of one report do not repay.
+SUSTAINED_ALONE_S: Final = 20
 
 BURST_CONNECTIONS_PER_S: Final = 500  # new connections per second, which take a tenth of a core
 
@@ -41,7 +44,7 @@ class ReadLoadDetector:
         self._last_sample = self.seconds() - self.waited_s(), self.cpu_time_s()
         self._last_counts: WeakKeyDictionary[Connection, tuple[int, int]] = WeakKeyDictionary()
         self._is_scan_offered = False
-        self._busy_s = 0
+        self._busy_s = 0.0
 
     def scan_offered(self) -> None:
         """Records a query that a reader could have run without delaying others."""
@@ -56,20 +59,22 @@ class ReadLoadDetector:
         sampled_s, cpu_before_s = self._last_sample
         self._last_sample = now_s, cpu_time_s
         is_busy = cpu_time_s - cpu_before_s >= BUSY_UTILIZATION * (now_s - sampled_s)
-        is_needed = is_busy and can_help and (self._is_scan_offered or is_burst or self._count_reading() > 1)
+        self._busy_s = max(0, self._busy_s + (self._weight(is_burst) if is_busy and can_help else -1))
         self._is_scan_offered = False
-        self._busy_s = max(0, self._busy_s + (1 if is_needed else -1))
         return self._busy_s >= SUSTAINED_S
 
-    def _count_reading(self) -> int:
-        """How many connections have read and rarely written since the last call."""
-        count = 0
+    def _weight(self, is_burst: bool) -> float:
+        """What a busy second adds to the load, judged by the connections' queries since the last call."""
+        active = reading = 0
         for connection in driver_connections(self.clients.connections):
             now = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.get(connection, (0, 0))
             self._last_counts[connection] = now
-            count += now[0] - queries > RARELY * (now[1] - writes)
-        return count
+            active += now[0] > queries or bool(connection.session.queries)
+            reading += now[0] - queries > RARELY * (now[1] - writes)
+        if is_burst or reading > 1 or (self._is_scan_offered and active > 1):
+            return 1
+        return SUSTAINED_S / SUSTAINED_ALONE_S if self._is_scan_offered else -1
 
 
 class ConnectionBurstDetector:

@@ -6,7 +6,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.proxy.connection import Connection
-from rewinddb.server.readers.read_load import SUSTAINED_S, ReadLoadDetector
+from rewinddb.server.readers.read_load import SUSTAINED_ALONE_S, SUSTAINED_S, ReadLoadDetector
 
 
 class Counted(Connection):
@@ -15,7 +15,7 @@ class Counted(Connection):
     query_count = all_writes = 0
 
     def __init__(self):
-        pass
+        self.session = SimpleNamespace(queries={})
 
 
 @pytest.fixture
@@ -65,12 +65,17 @@ def test_other_loads_start_no_readers(server, asked):
     assert not any(server.second(**asked) for _ in range(10 * SUSTAINED_S))
 
 
-def test_long_scans_of_one_client_start_readers(server):
+@pytest.mark.parametrize(
+    ("others", "seconds"),
+    [({}, SUSTAINED_ALONE_S), ({"reads": (0, 9)}, SUSTAINED_S), ({"writes": (0, 9)}, SUSTAINED_S)],
+)
+def test_long_scan_starts_readers_sooner_if_it_delays_others(server, others, seconds):
     started = []
-    for _ in range(SUSTAINED_S):
+    server.clients.connections[0].session.queries[1] = "the scan"
+    for _ in range(seconds):
         server.need.scan_offered()
-        started.append(server.second(reads=(1, 0)))
-    assert started == [False] * (SUSTAINED_S - 1) + [True]
+        started.append(server.second(**others))
+    assert started == [False] * (seconds - 1) + [True]
 
 
 def test_separate_short_loads_do_not_add_up(server):
