@@ -70,7 +70,7 @@ class ReadLoadDetector:
             now = connection.query_count, connection.all_writes
             queries, writes = self._last_counts.get(connection, (0, 0))
             self._last_counts[connection] = now
-            active += now[0] > queries or bool(connection.session.queries)
+            active += now[0] > queries or bool(connection.session and connection.session.queries)
             reading += now[0] - queries > RARELY * (now[1] - writes)
         if is_burst or reading > 1 or (self._is_scan_offered and active > 1):
             return 1

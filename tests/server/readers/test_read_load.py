@@ -15,7 +15,7 @@ class Counted(Connection):
     query_count = all_writes = 0
 
     def __init__(self):
-        self.session = SimpleNamespace(queries={})
+        self.session = None
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_other_loads_start_no_readers(server, asked):
 )
 def test_long_scan_starts_readers_sooner_if_it_delays_others(server, others, seconds):
     started = []
-    server.clients.connections[0].session.queries[1] = "the scan"
+    server.clients.connections[0].session = SimpleNamespace(queries={1: "the scan"})
     for _ in range(seconds):
         server.need.scan_offered()
         started.append(server.second(**others))
