@@ -103,7 +103,10 @@ class QueryTemplates[Shape]:
     def _parse_function(
         self, body: bytes, change: bytes, number: bytes, text: bytes | None, variable: bytes, rest: bytes
     ) -> tuple[Shape, list[Any]] | None:
-        """The gaps are the key and each use of the variable, which drivers number anew for every query."""
+        """Parses an update by key with a function, from a template if there is one.
+
+        The template leaves out the key and the variable's number, which drivers change for every query.
+        """
         template = change, *rest.split(_VARIABLE % variable)
         if known := self._functions.get(template):
             return known[0], [int(number) if text is None else text.decode(), *known[1]]
