@@ -278,6 +278,7 @@ def test_one_restore_covers_tables_of_both_sides(proxy, there, shop):
     row = done(proxy.conn, "restores", **request, replace=True)
     assert (row["restored"], row["rows"]) == (request["tables"], 21)
     assert (shop.orders.count().run(there), locally(notes.count())) == (20, 1)
+    locally(r.db("test").table_drop("notes"))  # the other tests share the proxy
 
 
 def test_export_reads_the_source_and_status_has_the_proxys_issues(proxy, there, shop, tmp_path):

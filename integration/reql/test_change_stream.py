@@ -125,12 +125,14 @@ def test_follower_serves_its_stream_until_it_is_cut_off_or_gets_a_snapshot(tmp_p
         stream = DB.changes().run(follower.connect(), read_mode="outdated")
         cluster.make_leader(successor)
         fill(conn, 1)
-        position = read_puts(stream, 10)["position"]
+        read_puts(stream, 10)
 
         stalled = DB.changes(include_initial=True).run(follower.connect(), max_batch_rows=1)
         cluster.isolate(follower)
         follower.pause()
-        fill(conn, 14)
+        fill(conn, 3)  # more than the entries in flight, which the follower still receives
+        position = next(DB.changes().limit(1).run(conn))["position"]
+        fill(conn, 11)
         wait_until(lambda: is_refused(conn, position), "a trimmed log")
         cluster.heal()
         follower.resume()
