@@ -71,10 +71,17 @@ def _traffic(server: MeasuredServer, keys: list[str], rng: random.Random) -> Tas
     conn = server.conn
     yield "gets", [ORDERS.get(key).run(conn) for key in keys]
     yield "updates with many texts", [ORDERS.get(key).update(_optional(rng)).run(conn) for key in keys]
+    raised = (ORDERS.get(key).update(lambda row: {"total": row["total"] + 1}, return_changes=True) for key in keys)
+    yield "updates with a function", [update.run(conn) for update in raised]
+    matches = (ORDERS.filter({"source": value}) for value in ODD_VALUES)
+    yield "filters by a value", [rows.sum("total").run(conn) for rows in matches]
     yield "scan of an index", ORDERS.order_by(index="coupon").sum("total").run(conn)
     yield "`eq_join` and `zip`", ORDERS.eq_join("id", ORDERS).zip().sum("total").run(conn)
     yield "descending scan", ORDERS.order_by(index=r.desc("id")).sum("total").run(conn)
     yield "sort", ORDERS.order_by("note").pluck("id").nth(-1).run(conn, array_limit=1 << 30)
+    copies = ORDERS.filter(r.row["total"] <= 100).merge(lambda row: {"id": row["id"] + "-copy"})
+    yield "insert into an indexed table", ORDERS.insert(copies).run(conn)
+    yield "scans of its indexes", [ORDERS.order_by(index=name).count().run(conn) for name in (*INDEXES, "coupon")]
 
 
 def _documents(server: MeasuredServer, rng: random.Random) -> Tasks:
@@ -159,6 +166,7 @@ def _copies(server: MeasuredServer, keys: list[str]) -> Tasks:
     command("export", "-e", NAME, "-d", str(folder))
     yield "`import`", _counts(command("import", "-f", str(folder / "test/orders.json"), "--table", "test.imported"))
     yield _digest(server, r.table("imported"))
+    yield "filter of the imported rows", r.table("imported").filter({"source": "ü"}).sum("total").run(conn)
     yield "deletion of every row", r.table("imported").delete().run(conn)
 
 
