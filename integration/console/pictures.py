@@ -25,7 +25,11 @@ DAYS = 21
 HOUR_S = 3600
 FIRST = "Ada Grace Alan Edsger Barbara Donald Margaret Radia Ken Frances John Shafi Leslie Hedy Tim"
 LAST = "Lovelace Hopper Turing Dijkstra Liskov Knuth Hamilton Perlman Thompson Allen Backus Lamport Lamarr"
-CITIES = ("Berlin", "Lisbon", "Oslo", "Vienna", "Madrid", "Prague", "Dublin", "Athens", "Zurich", "Turin")
+# With fewer cities, a scan would be as fast as an index, so there would be no advice.
+CITIES = (
+    *("Berlin", "Lisbon", "Oslo", "Vienna", "Madrid", "Prague", "Dublin", "Athens", "Zurich", "Turin"),
+    *("Riga", "Porto", "Lyon", "Ghent", "Malmo", "Krakow", "Leeds", "Split", "Bern", "Sofia"),
+)
 STATES = ("open", "paid", "sent", "returned")
 
 
@@ -57,7 +61,7 @@ class Shop:
         people = [self.person(number) for number in range(3000)]
         r.table("customers").insert(people).run(self.conn)
         r.table("coupons").insert([{"id": f"SPRING{n}", "percent": 5 + n % 20} for n in range(240)]).run(self.conn)
-        names = [f"{thing} {kind}" for thing in ("Lamp", "Chair", "Desk", "Shelf") for kind in CITIES]
+        names = [f"{thing} {kind}" for thing in ("Lamp", "Chair", "Desk", "Shelf") for kind in CITIES[:10]]
         goods = [
             {
                 "id": n,
@@ -152,7 +156,7 @@ class Shop:
             for number in range(200):
                 r.table("customers").get(number).run(conn)
                 r.table("orders").filter({"customer": number}).count().run(conn)
-            for city in CITIES * 4:
+            for city in CITIES * 2:
                 r.table("customers").filter({"city": city}).sum("balance").run(conn)
 
 

@@ -1,3 +1,9 @@
 """A file system in memory counts as a disk, so that /dev/shm can stand for a second one."""
 
-CONSTANTS = {"rewinddb.server.host.disks": {"_BY_FILE_SYSTEM": {}}}
+
+def _make_permanent(disks):
+    disks._BY_FILE_SYSTEM["tmpfs"] = disks.Lifetime.PERMANENT
+
+
+CONSTANTS = {}
+CHANGES = {"rewinddb.server.host.disks": _make_permanent}
