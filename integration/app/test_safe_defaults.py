@@ -59,6 +59,7 @@ def own(start, tmp_path):
         yield server
 
 
+@pytest.mark.own_vaults
 def test_added_vault_restores_and_replaces_a_lost_base(own, tmp_path):
     add_vault(own.conn, (folder := tmp_path / "vault").as_uri())
     shipped(own.conn)
@@ -119,6 +120,7 @@ def test_moved_table_does_not_bring_its_past(own):
     assert "secret" not in str(run_as(own.port, "guest", versions))
 
 
+@pytest.mark.no_recovery_check("it changes the password of admin")
 def test_copy_of_the_past_follows_the_present_accounts(own):
     conn = own.conn
     add_user(conn, "former", read=True)
@@ -186,6 +188,7 @@ def test_restores_open_no_rows_and_revive_no_logins(own, start, tmp_path):
     assert not logs_in(own.port, "app")
 
 
+@pytest.mark.not_deployed("its server must have no password")
 def test_new_server_gets_the_accounts_of_a_dump(own, start, tmp_path):
     USERS.get("admin").update({"password": "of admin"}).run(own.conn)
     (password := tmp_path / "password").write_text("of admin")

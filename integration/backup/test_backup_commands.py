@@ -143,6 +143,7 @@ def test_task_row_shows_phase_and_percent_throughout(shop):
     assert (seen[-1]["state"], seen[-1]["phase"], seen[-1]["percent"]) == ("successful", None, 100)
 
 
+@pytest.mark.not_deployed("its server is altered")
 def test_emptied_vault_is_reported(start, tmp_path):
     server = start(command=without_automatic_backups())
     port = f"localhost:{server.port}"

@@ -449,6 +449,7 @@ def test_new_branch_lists_itself_as_a_member(serve):
         assert SYSTEM.table("members").count().run(inside) == 1
 
 
+@pytest.mark.not_deployed("it reads its server's directory")
 def test_new_branch_does_not_rewrite_the_files_that_it_shares(serve):
     """Each creation adds a storage file, and the server compacts when it has four."""
     server = serve()

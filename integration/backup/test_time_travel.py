@@ -409,6 +409,7 @@ def test_restored_table_has_full_history(start, server, conn, shop, tmp_path):
     assert {row["name"]: row for row in r.db("shop").table("copy").run(conn)} == whole
 
 
+@pytest.mark.not_deployed("only a server without a password gets the accounts of a dump")
 def test_export_is_readable_by_both_tools(conn, server, shop, tmp_path):
     r.db("rethinkdb").table("users").insert({"id": "eve", "password": "secret"}).run(conn)
     r.db("shop").grant("eve", {"read": True}).run(conn)

@@ -112,6 +112,7 @@ SUMMARY = "3301 rows exported from 3 tables, with 4 secondary indexes, and 1 hoo
 
 
 @pytest.mark.parametrize("suffix", [".tar.gz", ".tar.zst", ".tar"])
+@pytest.mark.not_deployed("a deployment has a password, so it is not empty")
 def test_dump_and_restore_into_an_empty_server(server, conn, orders, tmp_path, suffix):
     before = everything(conn)
     said, errors = command(server, "dump", "-f", f"all{suffix}", cwd=tmp_path)
