@@ -94,6 +94,7 @@ def test_quorum_loss_is_reported_everywhere(cluster):
 
 
 @pytest.mark.needs("mounts")
+@pytest.mark.no_recovery_check("only one member can see its vault")
 def test_local_disk_issues_are_reported_by_all_members(tmp_path):
     """A vault on one member's disk, and a disk that is nearly full."""
     settings = tmp_path / "settings.yaml"
