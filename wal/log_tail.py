@@ -183,8 +183,11 @@ class LogTail:
         term = known.term(expected)
         has_one_term = term == known.term(min(expected + len(records), last_index))
         for record, offset in zip(records, offsets, strict=True):
+            if expected > last_index:  # a later record may be of a new term, and must not be skipped as overwritten
+                end, room = offset, 0
+                break
             kind, raft_term, log_index, payload = record
-            is_usual = has_one_term and log_index == expected <= last_index
+            is_usual = has_one_term and log_index == expected
             if kind < FIRST_ENTRY_KIND or raft_term != (term if is_usual else known.term(log_index)):
                 continue
             if log_index > last_index or room <= 0:

@@ -65,7 +65,7 @@ def test_returns_only_committed_entries(steps, read_bytes):
     written, raft_term, committed, shipped = Written(read_bytes), 1, 0, 0
     for back, count, size, more, max_bytes in steps:
         back = min(back, len(written.log) - committed)
-        raft_term += bool(back)
+        raft_term += bool(back) or size % 3 == 0  # most elections truncate nothing
         written.append(back, count, raft_term, size)
         committed = min(len(written.log), committed + more)
         known = written.known(committed)
@@ -73,6 +73,15 @@ def test_returns_only_committed_entries(steps, read_bytes):
             assert as_entries(found) == written.entries(shipped + 1, shipped + len(found))
             shipped += len(found)
         assert shipped == committed
+    written.close()
+
+
+def test_entry_of_an_unreported_term_is_read_once_it_is_committed():
+    written = Written()
+    written.append(0, 2, raft_term=1, size=1)
+    written.append(0, 2, raft_term=2, size=1)
+    assert as_entries(written.tail.read(1, written.known(2), ALL)) == written.entries(1, 2)
+    assert as_entries(written.tail.read(3, written.known(4), ALL)) == written.entries(3, 4)
     written.close()
 
 
