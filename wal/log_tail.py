@@ -183,7 +183,9 @@ class LogTail:
         term = known.term(expected)
         has_one_term = term == known.term(min(expected + len(records), last_index))
         for record, offset in zip(records, offsets, strict=True):
-            if expected > last_index:  # a later record may be of a new term, and must not be skipped as overwritten
+            # Stop at the commit index. If entries 1 and 2 are committed in term 1, `known` lacks the term 2 of
+            # entry 3, so the check below would take it for a truncated entry and skip it for good.
+            if expected > last_index:
                 end, room = offset, 0
                 break
             kind, raft_term, log_index, payload = record

@@ -105,7 +105,7 @@ def test_rehearsal_on_a_copied_vault_does_not_fence_production_through_another(p
     assert "--discard" in on(test.process, "promote", expect=1)["error"]
     put(conn, "production", 1)
     assert not any(tmp_path.glob("other/claims/*/*")) and any(copy.glob("claims/*/*"))
-    for server in (primary, test.process):  # both archive to it, so a recovery from it has to name one
+    for server in (primary, test.process):  # two clusters archive there, so the recovery check would be ambiguous
         on(server, "vault", "pause", "other")
 
 

@@ -65,7 +65,7 @@ def test_returns_only_committed_entries(steps, read_bytes):
     written, raft_term, committed, shipped = Written(read_bytes), 1, 0, 0
     for back, count, size, more, max_bytes in steps:
         back = min(back, len(written.log) - committed)
-        raft_term += bool(back) or size % 3 == 0  # most elections truncate nothing
+        raft_term += bool(back) or size % 3 == 0  # some new terms truncate nothing
         written.append(back, count, raft_term, size)
         committed = min(len(written.log), committed + more)
         known = written.known(committed)
