@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.sim import __main__ as command
+from tests.sim import command
 from tests.sim.plan import COMING_AND_GOING, REFILLS, Plan, plan_of
 from tests.sim.simulation import LEAVE_AFTER_S, run_seed
 from tests.sim.world import Planned, World
@@ -111,11 +111,11 @@ def test_failure_prints_replay_command(capsys: pytest.CaptureFixture[str]) -> No
 
 @pytest.mark.slow
 @pytest.mark.repeated
-def test_parallel_run_matches_serial_run(capsys: pytest.CaptureFixture[str]) -> None:
+def test_parallel_run_matches_serial_run() -> None:
     counts = []
     for jobs in ("1", "2"):
-        assert command.main(["--seeds", "3", "--start", "2", "--jobs", jobs]) == 0
-        counts.append(capsys.readouterr().out.rpartition(",")[0])
+        arguments = [sys.executable, "-m", "tests.sim", "--seeds", "3", "--start", "2", "--jobs", jobs]
+        counts.append(subprocess.check_output(arguments, text=True).rpartition(",")[0])
     assert counts[0] == counts[1]
     assert "3 histories held, 0 failed" in counts[0]
 
