@@ -2,6 +2,7 @@
 
 import re
 from contextlib import closing
+from itertools import count
 
 import pytest
 from rethinkdb import r
@@ -41,17 +42,25 @@ def start_undo(browser, conn):
 
 def test_second_click_of_the_mouse_hits_nothing_else(conn, people, page):
     browser = page("explore")
-    run(browser, "r.table('people').insert({})")
-    browser.until(".written")
-    browser.double_click_with_mouse(".explore .button.main", pause_ms=400)
-    wait_until(lambda: people.count().run(conn) > 31)
+    browser.js("addEventListener('mousedown', event => window.clickCount = event.detail, true)")
+    tags = count()
+
+    def click_twice():
+        """Returns a list with the selection of its rows, or None if a busy machine has made two single clicks of it."""
+        run(browser, f"r.table('people').insert({{tag: {(tag := next(tags))}}})")
+        browser.until(".written")
+        browser.double_click_with_mouse(".explore .button.main", pause_ms=400)
+        return [people.filter({"tag": tag})] if browser.js("return window.clickCount") == 2 else None
+
+    [inserted] = wait_until(click_twice)
+    wait_until(lambda: inserted.count().run(conn) > 1)
     browser = page("data/test/people?doc=1")
     browser.click("text=Edit")
     browser.fill(".drawer textarea", '{"id": 1}')
     browser.double_click_with_mouse("text=Save")  # Edit takes its place
     browser.until(".drawer .tree", r"^id: 1$")
     assert not browser.exists(".drawer [role=alert], .drawer textarea")
-    assert people.count().run(conn) == 32
+    assert inserted.count().run(conn) == 2
 
 
 def test_databases_tables_and_users_are_changed_once(conn, page):
