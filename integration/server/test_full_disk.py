@@ -6,6 +6,7 @@ import threading
 from contextlib import closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
+from statistics import median
 
 import pytest
 from rethinkdb import errors, r
@@ -83,12 +84,12 @@ def free_bytes(member):
 
 @contextmanager
 def least_free_bytes(members):
-    """Yields a list whose only item is the least free space that any of the disks has had."""
-    least, is_over = [DISK_MIB << 20], threading.Event()
+    """Yields a list of the least free space that each of the disks has had."""
+    least, is_over = [DISK_MIB << 20] * len(members), threading.Event()
 
     def watch():
         while not is_over.wait(0.01):
-            least[0] = min(least[0], *map(free_bytes, members))
+            least[:] = map(min, least, map(free_bytes, members))
 
     thread = threading.Thread(target=watch)
     thread.start()
@@ -161,7 +162,8 @@ def test_dropping_a_table_ends_a_full_disk(tmp_path, rng, way, size, has_vault):
         is_released = "deleting the rows of the dropped table test.old" in cluster.output()
         assert is_released == (way is after_a_large_drop)
         if size == 1 or not is_released:  # a leader that frees that table first can fill its followers for a while
-            assert least[0] > Levels.of(DISK_MIB << 20).reserve // left_share, cluster.output()
+            # Writes go on while a majority has room, so the fullest of three disks has no such bound.
+            assert median(least) > Levels.of(DISK_MIB << 20).reserve // left_share, cluster.output()
 
         assert r.table_drop("events").run(conn)["tables_dropped"] == 1
         for member in members:
