@@ -3,6 +3,7 @@
 import os
 import re
 import threading
+from collections import Counter
 from contextlib import closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -16,6 +17,7 @@ from integration.kit.vaults import add_vault, done, job, restored_server, shippe
 from integration.kit.waiting import wait_until
 from rewinddb.backup.service import kept_tables
 from rewinddb.server.data.disk_space import Levels
+from rewinddb.server.data.scratch_files import SCRATCH_DIR
 
 pytestmark = [pytest.mark.not_deployed("it needs disks of its own"), pytest.mark.needs("mounts")]
 
@@ -71,13 +73,15 @@ def after_a_large_drop(conn, rng):
 
 
 def free_bytes(member):
-    """Includes the history's own files, since writes may borrow from the reserve while those are being deleted."""
-    size = 0
-    for parent, _, names in os.walk(member.disk.visible(member.folder / "checkpoints")):
-        for name in names:
-            with suppress(FileNotFoundError):
-                status = Path(parent, name).stat()
-                size += status.st_size if status.st_nlink == 1 else 0
+    """Includes what only the history or a running backup keeps, since writes may borrow that from the reserve."""
+    size, links = 0, Counter()
+    for folder in ("checkpoints", SCRATCH_DIR):
+        for parent, _, names in os.walk(member.disk.visible(member.folder / folder)):
+            for name in names:
+                with suppress(FileNotFoundError):
+                    status = Path(parent, name).stat()
+                    links[status.st_ino] += 1
+                    size += status.st_size if links[status.st_ino] == status.st_nlink else 0
     disk = os.statvfs(member.disk.visible(member.disk.folder))
     return size + disk.f_bavail * disk.f_frsize
 
@@ -89,7 +93,7 @@ def least_free_bytes(members):
 
     def watch():
         while not is_over.wait(0.01):
-            least[:] = map(min, least, map(free_bytes, members))
+            least[:] = map(min, least, map(free_bytes, members), strict=True)
 
     thread = threading.Thread(target=watch)
     thread.start()
