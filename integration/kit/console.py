@@ -19,8 +19,10 @@ return found.violations.filter(one => ['serious', 'critical'].includes(one.impac
   .map(one => `${one.id}: ${one.nodes.map(node => node.target.join(' ')).slice(0, 3)}`);
 """
 OVERFLOWS = """
-return [...document.querySelectorAll('html, #main, .content, dialog')]
-  .filter(one => one.scrollWidth > one.clientWidth).map(one => `${one.tagName}.${one.className}`);
+const name = one => `${one.tagName}.${one.className}`, right = one => one.getBoundingClientRect().right;
+const outside = box => [...box.querySelectorAll('*')].filter(one => right(one) > right(box)).slice(0, 8).map(name);
+return [...document.querySelectorAll('html, #main, .content, dialog')].filter(one => one.scrollWidth > one.clientWidth)
+  .map(one => `${name(one)}, ${one.scrollWidth} of ${one.clientWidth} pixels, with [${outside(one)}]`);
 """
 
 
