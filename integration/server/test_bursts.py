@@ -128,7 +128,7 @@ def test_client_that_reads_no_responses_is_disconnected_at_the_memory_limit(star
         drivers.append(RawDriver(server.port))
         drivers[-1].send(1, encode(r.expr([large, large])))
         assert r.range(50_000).count().run(conn) == 50_000
-    assert "the memory limit" in server.output
+    wait_until(lambda: "the memory limit" in server.output)  # logged once all queues are dropped
     for driver in drivers:
         driver.close()
 
