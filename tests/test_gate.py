@@ -93,6 +93,13 @@ def test_edit_that_is_taken_back_during_the_run_leaves_no_result():
     assert gate(shows="test_b.py has no result") == (1, {"command", "a", "b", "c"})
 
 
+def test_failure_of_a_file_that_is_edited_during_the_run_fails_no_other():
+    write_test("a")
+    write_test("b", "assert not pathlib.Path('page.md').write_text('edited')")
+    Path("page.md").write_text("")
+    assert gate(shows="2 passed, 1 failed") == (1, {"command", "a", "b"})
+
+
 def test_job_may_run_in_another_directory():
     write_test("a", "os.chdir('build')")
     assert gate(shows="2 passed, 0 failed") == (0, {"command", "a"})

@@ -127,13 +127,15 @@ class Runner:
     def _record_exit(self, stage, paths, code, cpu_s):
         """Records a command's result. If pytest has crashed, the files that it was running fail, or else all."""
         results = {job: result for job, path in paths.items() if (result := Result.load(path))}
+        shared, own = self._inputs(stage, paths)
+        is_edited = any(map(is_any_touched, (shared, *own.values())))
         if stage.files is None:
-            shared, own = self._inputs(stage, paths)
-            if is_any_touched(shared | own.get(stage.name, {})):
+            if is_edited:
                 return
             results[stage.name] = Result(passed=[] if code else [stage.name], programs=self._programs, cpu_s=cpu_s)
         unfinished = {job: result for job, result in results.items() if not result.is_finished}
-        is_explained = code in (0, 5) or (code == 1 and any(result.failed for result in results.values()))
+        # An edited file has no result, so the failure may be its own. It has to run again in any case.
+        is_explained = code in (0, 5) or (code == 1 and (is_edited or any(one.failed for one in results.values())))
         for job, result in (unfinished or ({} if is_explained else results)).items():
             result.failed += [] if stage.files is None and not code else [f"{job} ended with exit code {code}"]
             result.is_finished = True
