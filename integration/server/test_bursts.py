@@ -1,6 +1,7 @@
 """What a client multiplies waits or overflows, and does not exhaust the server."""
 
 import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
@@ -127,6 +128,7 @@ def test_client_that_reads_no_responses_is_disconnected_at_the_memory_limit(star
         assert len(drivers) < 400
         drivers.append(RawDriver(server.port))
         drivers[-1].send(1, encode(r.expr([large, large])))
+        time.sleep(0.1)  # a client counts as stalled only after a second, and until then any query may be aborted
         assert r.range(50_000).count().run(conn) == 50_000
     wait_until(lambda: "the memory limit" in server.output)  # logged once all queues are dropped
     for driver in drivers:
