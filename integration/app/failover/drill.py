@@ -167,9 +167,10 @@ class Drill:
         old, standby = self.current, self._standby()
         with self._writing(old):
             self._demote(old)
+        rows = old.stored_rows()  # once it has learned of the promotion, it refuses reads
         result = self._promote(standby)
         assert result is None or result["lossless"], result
-        assert standby.written == old.stored_rows()
+        assert standby.written == rows
         self._check_rows(standby.written, old)
         self._replace(old, standby)
 
