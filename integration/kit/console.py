@@ -3,6 +3,7 @@
 import os
 import re
 import time
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.browser import Browser
-from integration.kit.waiting import wait_until
+from integration.kit.waiting import WaitTimeout, wait_until
 
 AXE = Path(__file__).parents[2] / "console/node_modules/axe-core/axe.min.js"
 VIOLATIONS = """
@@ -104,6 +105,8 @@ def capture(browser, name):
     for width in (400, 1400):
         browser.emulate(width, 900)
         browser.js_async("await new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
+        with suppress(WaitTimeout):  # a label of the time bar changes sides only when it is rendered for the new width
+            wait_until(lambda: not browser.js(OVERFLOWS), deadline_s=5)
         if directory := os.environ.get("CONSOLE_SCREENSHOTS"):
             browser.screenshot(Path(directory) / f"{name}-{width}.png")
         assert not (found := browser.js(OVERFLOWS)), f"{found} overflow a window of {width} pixels"

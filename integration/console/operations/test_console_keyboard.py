@@ -63,7 +63,6 @@ def test_search_finds_the_recovery_tasks(people, page):  # noqa: F811
         ("compare", "Time"),
     ):
         browser = page("users")
-        browser.emulate(400, 900)  # the labels of the time bar change sides a frame or more after the window narrows
         browser.press(CONTROL, "k")
         browser.fill(".palette input", word)
         browser.until("#found-0", f"(?i){word}")
