@@ -165,7 +165,8 @@ def test_mask_that_changes_nothing_fails_unless_it_is_optional(own, tmp_path):
         mask.write_text(text)
         assert "mask.py:1" in command(own, "branch", "create", "masked", "--prepare", mask, expect=1).stderr
     mask.write_text(f'r.branch({phones}.is_empty(), {{}}, {phones}.update({{"phone": ""}}))')
-    command(own, "branch", "create", "masked", "--prepare", mask)
+    command(own, "branch", "create", "masked", "--prepare", mask, "--keep-passwords")
+    assert run_as(BRANCHES.get("masked")["port"].run(own.conn), "app", T.coerce_to("array")) == [ROW]
 
 
 def test_restores_open_no_rows_and_revive_no_logins(own, start, tmp_path):
