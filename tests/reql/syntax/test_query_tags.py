@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
@@ -19,13 +19,18 @@ TAGS = st.dictionaries(st.sampled_from(["request", "user", "a.b-c", "tags", "", 
 OPTIONS = st.dictionaries(
     st.sampled_from(["tags", "db", "noreply", "query_label"]), TAGS | TEXTS | st.sampled_from([True, [14, ["shop"]]])
 )
+VALID_TAGS = st.dictionaries(
+    st.sampled_from(["request", "a.b-c", "tags"]), st.text("ab{}[],:é", max_size=6), min_size=1
+)
+TAGGED_OPTIONS = st.fixed_dictionaries({"tags": VALID_TAGS}, optional={"db": st.just([14, ["shop"]]), "noreply": TEXTS})
 
 
 def body_of(query, **options):
     return ReQLEncoder().encode([1, query, options]).encode()
 
 
-@given(TAGS, st.none() | OPTIONS)
+@given(TAGS, st.none() | OPTIONS | TAGGED_OPTIONS)
+@example({"user": "a"}, {"noreply": True, "tags": {"request": "b"}})
 def test_quick_split_agrees_with_the_parser(document, options):
     query = [1, [56, [[15, ["t"]], {"tags": document}], {"tags": document}], *([] if options is None else [options])]
     body = json.dumps(query, separators=(",", ":"), ensure_ascii=False).encode()
