@@ -17,6 +17,7 @@ from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.backup.vaults.format.access import check_files
 from rewinddb.conf.settings import Settings
 from rewinddb.model.errors import BadSetting, FolderInUse, RewindError
+from rewinddb.operating_system.paths import exists, is_dir
 from rewinddb.server.cluster.discovery import read_peer_key
 from rewinddb.server.cluster.join_protocol import decode_token
 from rewinddb.server.cluster.links import check_cluster_tls
@@ -84,10 +85,10 @@ def _check_logging(settings: Settings) -> None:
 
 
 def _check_writable(path: Path, setting: str, settings: Settings) -> None:
-    if not path.parent.exists() and path.parent.resolve() == Path(settings.server.data_dir).resolve():
+    if not exists(path.parent) and path.parent.resolve() == Path(settings.server.data_dir).resolve():
         return  # the server creates that directory
-    target = path if path.exists() else path.parent
-    if path.is_dir() or not target.exists() or not os.access(target, os.W_OK):
+    target = path if exists(path) else path.parent
+    if is_dir(path) or not exists(target) or not os.access(target, os.W_OK):
         raise BadSetting(f"{setting}: found {str(path)!r}; allowed: a file that can be written")
 
 

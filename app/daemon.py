@@ -30,6 +30,7 @@ from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.issue import Issue
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.operating_system.open_files import raise_open_file_limit
+from rewinddb.operating_system.paths import exists
 from rewinddb.server import VERSION
 from rewinddb.server.cluster.data_loss_guard import DataMissing
 from rewinddb.server.data.deleted_log import LogDeleted
@@ -76,7 +77,7 @@ def run(settings: Settings, launch: Launch = FOREGROUND) -> int:
         location = launch.locate(settings)
     except RewindError as error:
         file = Path(settings.logging.file).resolve()
-        if file.exists() or Path(settings.server.data_dir).resolve() not in file.parents:  # it gets no new file
+        if exists(file) or Path(settings.server.data_dir).resolve() not in file.parents:  # it gets no new file
             init_process(settings)
             _log_failed_start(settings, error)
         raise
@@ -117,7 +118,7 @@ def _has_own_log(settings: Settings) -> bool:
 def _run(settings: Settings, own_files: list[Path], unused_data: Issue | None) -> int:
     check_initial_password(settings)
     path = Path(settings.server.data_dir)
-    if not (path / "identity.json").exists():
+    if not exists(path / "identity.json"):
         check_ports_free(settings)  # first, so that a failed start leaves no directory behind
     directory = DataDirectory(path, own_files)
     migrate(directory)

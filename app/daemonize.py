@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from rewinddb.model.errors import BadSetting, RewindError
+from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import LOST_AND_FOUND
 from rewinddb.server.host.start_notice import when_started
 
@@ -42,7 +43,7 @@ def switch_user(user: str, group: str, directory: Path | None) -> None:
 
 
 def _change_owner(directory: Path, user_id: int, group_id: int) -> None:
-    if not directory.exists():
+    if not exists(directory):
         directory.mkdir(parents=True, mode=0o700)
         os.chown(directory, user_id, group_id)
         return

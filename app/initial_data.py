@@ -16,6 +16,7 @@ from rewinddb.model.effect_types import CreateDatabase
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.model.users import USERS, with_credential
+from rewinddb.operating_system.paths import exists
 from rewinddb.proxy.auth import make_credential, passwordless_admin
 from rewinddb.proxy.web.request_origin import is_loopback
 
@@ -59,7 +60,7 @@ def read_password_file(file: str, setting: str) -> str:
 
 def check_initial_password(settings: Settings) -> None:
     """Raises BadSetting if a new server would lack a required password. A joining server gets the cluster's users."""
-    is_new = not (Path(settings.server.data_dir) / "identity.json").exists()
+    is_new = not exists(Path(settings.server.data_dir) / "identity.json")
     if is_new and not settings.cluster.join:
         check_password(settings, bool(initial_password(settings.admin)))
 

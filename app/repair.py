@@ -40,6 +40,7 @@ from rewinddb.model.formatting import format_size
 from rewinddb.model.storage_findings import DIVERGENT, MISCOUNTED, UNREADABLE, Finding
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.operating_system.os_calls import monotonic_seconds, sync_path
+from rewinddb.operating_system.paths import entries, exists
 from rewinddb.reql import terms as _terms  # noqa: F401  (registers the terms of index functions)
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.cluster.discovery_state import read_discovery_state
@@ -75,7 +76,7 @@ def repair(
     data_dir: Path, vault: VaultAccess | None, progress: Progress, warn: Callable[[str], None]
 ) -> Repaired | None:
     """Repairs the rows, or returns None if they are sound. `vault` replaces the server's own. Raises RewindError."""
-    if not (data_dir / "identity.json").exists():
+    if not exists(data_dir / "identity.json"):
         raise BadSetting(f"{data_dir} is not a data directory: it has no identity.json.")
     try:
         with closing(DataDirectory(data_dir)) as directory:
@@ -191,7 +192,7 @@ class _Repair:
                 self._replace(finding, rows, rebuilt.log_index)
             for failure in failures:
                 self._warn(failure)
-            if self._replacement.exists():
+            if exists(self._replacement):
                 self._warn(
                     f"Delete or move {self._replacement}. This server does not use it, and a purge waits for it."
                 )
@@ -291,7 +292,7 @@ class _Repair:
 
     def _has_replacement(self) -> bool:
         """Whether a new data directory exists already. It is never overwritten, since a server may have used it."""
-        return (self._replacement / "identity.json").exists()
+        return exists(self._replacement / "identity.json")
 
     # -- sources
 
@@ -324,7 +325,7 @@ class _Repair:
             return salvage(damaged, self._committed_after, log.last_index, self._progress, rows)
 
     def _entries_after(self, log_index: int) -> Generator[LogEntry]:
-        for path in self._directory.log.glob("0*.wal"):  # the rows must not get ahead of the durable log
+        for path in entries(self._directory.log, "0*.wal"):  # the rows must not get ahead of the durable log
             sync_path(path)
         if log_index < self._log.last_index:
             yield from LocalLog(self._log).read(log_index + 1, self._log.last_index)

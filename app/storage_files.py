@@ -16,6 +16,7 @@ import msgspec
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR as CHECKPOINTS
 from rewinddb.backup.service.checkpoints.window_start import record_shortage
 from rewinddb.model.errors import RewindError, StorageDamaged
+from rewinddb.operating_system.paths import exists
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.server.data.disk_space import compaction_room_bytes, measure
 from rewinddb.server.host.data_directory import DataDirectory
@@ -84,13 +85,13 @@ def free_disk_space(directory: DataDirectory) -> None:
             files.remove(directory.log / name)
     if _is_damaged(directory):
         return
-    if (directory.path / CHECKPOINTS).exists():
+    if exists(directory.path / CHECKPOINTS):
         shutil.rmtree(directory.path / CHECKPOINTS)
         log.error("the disk was full: deleted this server's checkpoints so that it can start")
         with suppress(OSError):  # the disk may still be full
             record_shortage(directory.path / CHECKPOINTS)
     target_bytes = 2 * levels.reserve
-    if measure(directory.path).free_bytes >= target_bytes or not (directory.rows / "CURRENT").exists():
+    if measure(directory.path).free_bytes >= target_bytes or not exists(directory.rows / "CURRENT"):
         return
     reader = RocksReader(directory.rows)
     durable = reader.applied_index

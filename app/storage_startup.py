@@ -21,6 +21,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt, DiskFull, StorageDamaged
 from rewinddb.model.storage_findings import LOG
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.paths import entries
 from rewinddb.server.cluster.members import LEARNER, VOTER, current_members
 from rewinddb.server.cluster.snapshot_files import installed_snapshot
 from rewinddb.server.host.data_directory import DataDirectory
@@ -122,7 +123,7 @@ def restart_log(directory: DataDirectory, checkpoints: CheckpointDirectory, appl
     if [*conf.voters, *conf.learners] != [directory.identity.member_id] or Check(request).finish().rows:
         return False
     kept = new_generation(directory.path, "log")
-    for path in directory.log.glob("0*.wal"):
+    for path in entries(directory.log, "0*.wal"):
         write_atomically(kept / path.name, path.read_bytes(), mode=0o640)
     sync_path(kept)
     checkpoints.set_aside(checkpoints.checkpoints())

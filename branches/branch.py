@@ -17,6 +17,7 @@ from rewinddb.branches.disk import BranchSize
 from rewinddb.branches.prepare.statements import StatementReport
 from rewinddb.branches.process import BranchProcess
 from rewinddb.branches.record import LOG_FILE, LOGIN_REFUSED_FILE, USED_FILE, BranchRecord
+from rewinddb.operating_system.paths import exists
 
 log = logging.getLogger("rewinddb.branches")
 
@@ -62,7 +63,7 @@ class Branch:
     @property
     def is_used(self) -> bool:
         """Whether a client has logged in since the branch was created or reset."""
-        return (self.folder / USED_FILE).exists()
+        return exists(self.folder / USED_FILE)
 
     def take_use(self) -> bool:
         """Whether a client has been logged in since the last call."""
@@ -77,7 +78,7 @@ class Branch:
 
     @property
     def has_refused_login(self) -> bool:
-        return (self.folder / LOGIN_REFUSED_FILE).exists()
+        return exists(self.folder / LOGIN_REFUSED_FILE)
 
     def listen(self, sockets: list[socket.socket]) -> None:
         """Starts the branch's process when a client connects to one of these listening sockets."""

@@ -56,6 +56,7 @@ from rewinddb.model.issue import Issue
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import monotonic_seconds, remove_tree, sync_path
+from rewinddb.operating_system.paths import exists, is_dir
 from rewinddb.proxy.sockets import open_sockets
 from rewinddb.server.context import ServerContext
 from rewinddb.server.host.background_task import BackgroundTask
@@ -131,12 +132,12 @@ class BranchService:
 
     async def begin(self) -> None:
         """Loads the existing branches, opens their ports and removes incomplete ones. Raises OSError."""
-        for folder in sorted(self._folder.iterdir()) if self._folder.exists() else ():
-            if folder.suffix == REPLACED_SUFFIX and not folder.with_suffix("").exists():  # a reset was interrupted
+        for folder in sorted(self._folder.iterdir()) if exists(self._folder) else ():
+            if folder.suffix == REPLACED_SUFFIX and not exists(folder.with_suffix("")):  # a reset was interrupted
                 folder = folder.rename(folder.with_suffix(""))
             if folder.suffix in (CREATING_SUFFIX, DROPPED_SUFFIX, REPLACED_SUFFIX):
                 shutil.rmtree(folder)
-            elif folder.is_dir():
+            elif is_dir(folder):
                 try:
                     self._add(folder, read_record(folder))
                 except Corrupt as error:
@@ -231,7 +232,7 @@ class BranchService:
         """Creates a branch. Nothing is left on failure."""
         if request.name in self._all:
             raise RewindError(f"Branch `{request.name}` already exists.")
-        if (self._folder / request.name).exists():
+        if exists(self._folder / request.name):
             raise RewindError(
                 f"The directory of a damaged branch `{request.name}` still exists.",
                 f"Delete {self._folder / request.name}, or choose another name.",

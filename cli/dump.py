@@ -33,6 +33,7 @@ from rewinddb.cli.options import (
 from rewinddb.cli.output import EXIT_INCOMPLETE, EXIT_OK, Output
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.selection import Renames, Selection
+from rewinddb.operating_system.paths import is_dir, is_file
 from rewinddb.server.host.rethinkdb_files import is_rethinkdb_file
 
 _EXIT_CODES = "Exit codes: 0 success, 1 failure, 2 usage error, or the rows were copied but something else was not."
@@ -125,7 +126,7 @@ def restore(
 
     output = Output(flags)
     path = None if file[0] == "-" else Path(file[0])
-    has_directories = len(file) > 1 or (path is not None and path.is_dir())
+    has_directories = len(file) > 1 or (path is not None and is_dir(path))
     with output.errors(name_options=False):
         for given in filter(is_rethinkdb_file, map(Path, file)):
             command = same_server("restore", given.absolute().parent, "--salvage")
@@ -133,7 +134,7 @@ def restore(
                 f"{given} is a file of a RethinkDB data directory, not an archive.",
                 f"Under its original name, `{command}` loads it, even without the other files.",
             )
-        if not has_directories and path is not None and not path.is_file():
+        if not has_directories and path is not None and not is_file(path):
             raise BadSetting(
                 f"Archive file does not exist: {file[0]}",
                 "" if ".tar" in path.name else "(To restore a past state, give --to TARGET and --table DB.TABLE.)",

@@ -18,6 +18,7 @@ from rewinddb.app.server_process import READY
 from rewinddb.cli.options import environment_without_login
 from rewinddb.conf.settings import load, resolve_data_dir
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.paths import exists
 
 SERVER_COUNT: Final = 3
 START_TIMEOUT_S: Final = 90.0
@@ -73,7 +74,7 @@ class LocalServer:
 def is_member(config: Path) -> bool:
     """Whether a server's data directory already belongs to a cluster."""
     identity = resolve_data_dir(load(config).server.data_dir) / "identity.json"
-    return identity.exists() and bool(json.loads(identity.read_text("utf-8")).get("is_begun"))
+    return exists(identity) and bool(json.loads(identity.read_text("utf-8")).get("is_begun"))
 
 
 def invite(port: int) -> str:

@@ -20,6 +20,7 @@ from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.text_files import read_text
 from rewinddb.model.user_paths import expand_home
 from rewinddb.operating_system.control_groups import core_count
+from rewinddb.operating_system.paths import is_dir
 
 if TYPE_CHECKING:
     from rewinddb.dump.driver_client import ConnectionParams
@@ -146,7 +147,7 @@ def pop_connection_params(flags: dict[str, Any]) -> ConnectionParams:
 
 def _readable(variable: str, value: str) -> str | None:
     file = expand_home(value)
-    if file and (not os.access(file, os.R_OK) or Path(file).is_dir()):
+    if file and (not os.access(file, os.R_OK) or is_dir(Path(file))):
         raise BadSetting(f"{variable} names {file}, which is not a readable file.", "Correct or unset the variable.")
     return file or None
 

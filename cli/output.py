@@ -21,6 +21,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.paths import naming_inaccessible_files
 
 EXIT_OK: Final = 0
 EXIT_FAILED: Final = 1
@@ -105,7 +106,8 @@ class Output:
         `name_options` rewrites the fields of system tables that an error names as this command's options.
         """
         try:
-            yield
+            with naming_inaccessible_files():
+                yield
         except RewindError as error:
             if self._debug:
                 raise

@@ -16,6 +16,7 @@ from rewinddb.migration.directories.findings import summarize
 from rewinddb.migration.directories.restore import Inspection, inspect_directories, restore_directories
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import plural
+from rewinddb.operating_system.paths import is_dir, is_file
 from rewinddb.server.host.rethinkdb_files import is_rethinkdb_directory, rethinkdb_files
 
 
@@ -52,7 +53,7 @@ def restore_from_directories(
 
 
 def _check_directory(path: Path) -> None:
-    if not path.is_dir():
+    if not is_dir(path):
         raise BadSetting(f"{path} is not a directory.", "Give one archive, or only data directories of RethinkDB.")
     if rethinkdb_files(path):
         return
@@ -60,7 +61,7 @@ def _check_directory(path: Path) -> None:
         hint = f"Restore {path / RETHINKDB_DIRECTORY} instead."
     elif is_data_dir(path):
         hint = "It is one of RewindDB: start a server in it, and use `rewinddb dump`."
-    elif (path / LABEL).is_file():
+    elif is_file(path / LABEL):
         command = same_server("restore", "--to", "latest", "--vault", path.absolute().as_uri())
         hint = f"It is a vault: `{command}` restores from it."
     else:

@@ -36,6 +36,7 @@ from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.operating_system.os_calls import sync_file
 from rewinddb.operating_system.ownership import secret_mode
+from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import publish_file
 
 PROBE_TIMEOUT_S: Final = 15.0
@@ -305,9 +306,9 @@ def key(file: Path, is_rotation: bool, **flags: Any) -> None:
 
     output = Output(flags)
     with output.errors():
-        if file.exists() and not is_rotation:
+        if exists(file) and not is_rotation:
             raise BadSetting(f"{file} already exists; --add appends a new key to it.")
-        if is_rotation and not file.exists():
+        if is_rotation and not exists(file):
             raise BadSetting(f"{file} does not exist; create it without --add.")
         old_ids = read_key_file(file).ids if is_rotation else []
         secret = new_key()

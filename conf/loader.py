@@ -14,6 +14,7 @@ from typing import Any, Literal, Union, cast, get_args, get_origin, get_type_hin
 
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.user_paths import VARIABLE, expand_home, has_variable
+from rewinddb.operating_system.paths import exists
 
 MAX_ROW_DEPTH = 8
 _TYPE_NAMES = {bool: "true or false", str: "a string"}
@@ -129,7 +130,7 @@ def _check_variables(value: Any, limits: Mapping[str, Any]) -> str:
     if limits.get("secret"):  # a secret may contain any characters
         is_open = VARIABLE.fullmatch(value) is not None
     elif limits.get("is_file"):
-        is_open = has_variable(value) and not Path(value).exists()
+        is_open = has_variable(value) and not exists(Path(value))
     else:
         is_open = VARIABLE.search(value) is not None
     return "a value without variables, which the server does not expand" if is_open else ""

@@ -15,6 +15,7 @@ from rewinddb.conf.loader import build, override
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.listen_address import ListenAddress
 from rewinddb.model.user_paths import expand_home
+from rewinddb.operating_system.paths import exists, is_file
 
 _IDENTITY = "identity.json"  # each data directory has one
 _SET_ASIDE = "outgoing"  # has the identity while a data directory is being set aside
@@ -348,7 +349,7 @@ def _check_addresses(http: Http) -> None:
 
 def is_data_dir(directory: str | Path) -> bool:
     """Whether a directory is a data directory, or one of RethinkDB that has been converted."""
-    return (Path(directory) / _IDENTITY).exists() or resolve_data_dir(directory) != Path(directory)
+    return exists(Path(directory) / _IDENTITY) or resolve_data_dir(directory) != Path(directory)
 
 
 def resolve_data_dir(directory: str | Path) -> Path:
@@ -397,5 +398,5 @@ def _check_tls(section: str, tls: Tls) -> None:
         raise BadSetting(f"{section}.tls.ca_file: found {tls.ca_file!r}; allowed: only together with certificate_file")
     for name in ("certificate_file", "key_file", "ca_file"):
         file = getattr(tls, name)
-        if file and not Path(file).is_file():
+        if file and not is_file(Path(file)):
             raise BadSetting(f"{section}.tls.{name}: found {file!r}; allowed: a file that exists")

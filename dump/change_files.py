@@ -23,6 +23,7 @@ import orjson
 
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.operating_system.os_calls import sync_file
+from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import check_file, has_name, locked_file, publish_file, reporting_os_errors
 
 SAVE_INTERVAL_S: Final = 1.0
@@ -87,7 +88,7 @@ class _OutputFile:
     def reopen(self) -> _OutputFile:
         """Closes a renamed file, and returns the empty one that takes its name."""
         self._stack.close()
-        if not self._path.exists():
+        if not exists(self._path):
             time.sleep(ROTATION_WAIT_S)
         following = _OutputFile(self._path, self._stack, None)
         if following.length:
@@ -245,7 +246,7 @@ def open_writer(path: Path | None, position_file: Path | None, *, initial: bool 
             saved = _read_position(position_file)
         before = None if saved is None else saved.output
         is_finished = saved is not None and saved.is_finished
-        if before is not None and (path is None or (before.length and not is_finished and not path.exists())):
+        if before is not None and (path is None or (before.length and not is_finished and not exists(path))):
             raise ToolFailed(f"The position in {position_file} was saved for a different output file.", _OTHER_OUTPUT)
         output: _OutputFile | _StandardOutput
         if path is None:

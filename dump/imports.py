@@ -35,6 +35,7 @@ from rewinddb.dump.schema import TableLoadPlan, prepare_tables, report_replaced_
 from rewinddb.dump.table_files import TableFile, describe_file, scan_export_directory
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
 from rewinddb.model.selection import Selection, TableName
+from rewinddb.operating_system.paths import exists, is_file
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,7 +120,7 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
         if not any(selected in (file.table, TableName(file.table.database)) for file in files):
             raise ToolFailed(f"{options.directory} does not have {selected}.")
     if not files:
-        tables = (path for path in others if path.suffix != ".info" and path.with_suffix(".info").is_file())
+        tables = (path for path in others if path.suffix != ".info" and is_file(path.with_suffix(".info")))
         if (table := next(tables, None)) is not None:
             raise ToolFailed(
                 f"{options.directory} has no database directories.", f"Use -d {table.absolute().parent.parent}"
@@ -143,7 +144,7 @@ def _check_unpacked_dump(
         with (directory / MANIFEST).open("rb") as raw:
             manifest = parse_manifest(raw.read(MAX_MANIFEST_BYTES))
     except FileNotFoundError:
-        if (directory / CONTENTS).exists():
+        if exists(directory / CONTENTS):
             warn(f"{directory} has no {MANIFEST}, the last file of a dump: it may be unpacked only in part.")
         return
     except OSError as error:
@@ -160,7 +161,7 @@ def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], No
     """Plans a file's import from its first rows. Raises UnfitArchive if they show a mistake in the options."""
     info = file.info or TableInfo()
     rows = []
-    if file.path.is_file():  # a pipe can be read only once
+    if is_file(file.path):  # a pipe can be read only once
         batches = (batch for batch in read_rows(options, file, _projection(options), lambda size: None, note) if batch)
         rows = next(batches, [])
         if len(rows) == 1:  # the only row, or just the first line
@@ -200,7 +201,7 @@ def _check_file(
     if table.is_new:
         return {}
     types = stored_types(session, table.name, table.primary_key, of_all_fields=file.file_format in ("csv", "tsv"))
-    if options.keep_partial or not file.path.is_file():
+    if options.keep_partial or not is_file(file.path):
         return types
     deque(read_rows(options, file, None, lambda size: None, note, types), maxlen=0)
     return {}

@@ -18,6 +18,7 @@ from rewinddb.dump.formats.archive_format import (
 from rewinddb.dump.formats.codec import open_decompressed
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Selection, TableName
+from rewinddb.operating_system.paths import descendants, is_file
 
 _FORMATS = {
     ".json": "json",
@@ -49,7 +50,7 @@ def describe_file(path: Path, table: TableName, file_format: str | None) -> Tabl
             raise ToolFailed(
                 f"{path.name} is an archive.", f"Load it with `rewinddb restore {shlex.quote(str(path))}`."
             )
-        if path.is_file():
+        if is_file(path):
             with path.open("rb") as raw:
                 open_decompressed(raw, path.name, is_archive=False)  # names a workbook, zip archive and the like
         raise ToolFailed(
@@ -65,8 +66,8 @@ def scan_export_directory(directory: Path, selection: Selection) -> tuple[list[T
     """
     files: dict[TableName, TableFile] = {}
     others = []
-    for path in sorted(directory.rglob("*")):
-        if not path.is_file() or path.suffix == ".info" or is_macos_metadata(path.relative_to(directory).parts):
+    for path in sorted(descendants(directory)):
+        if not is_file(path) or path.suffix == ".info" or is_macos_metadata(path.relative_to(directory).parts):
             continue
         if path.parent == directory and path.name in (CONTENTS, MANIFEST):
             continue
@@ -96,7 +97,7 @@ def _stem_and_format(path: Path) -> tuple[str, str | None]:
 
 def _read_adjacent_info(stem: Path, table: TableName) -> TableInfo | None:
     path = stem.with_name(f"{stem.name}.info")
-    if not path.is_file():
+    if not is_file(path):
         return None
     if path.stat().st_size > MAX_INFO_BYTES:
         raise UnfitArchive(f"{path} is larger than {MAX_INFO_BYTES} bytes.")

@@ -12,6 +12,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from rewinddb.operating_system.paths import is_dir
+
 log = logging.getLogger("rewinddb.server")
 
 
@@ -45,7 +47,7 @@ def other_owner(path: Path) -> Owner | None:
     if os.geteuid():
         return None
     path = path.absolute()
-    found = next(filter(Path.is_dir, (path, *path.parents))).stat()
+    found = next(filter(is_dir, (path, *path.parents))).stat()
     return Owner(found.st_uid, found.st_gid) if found.st_uid and not found.st_mode & stat.S_ISVTX else None
 
 

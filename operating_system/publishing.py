@@ -19,6 +19,7 @@ from typing import BinaryIO, Final
 from rewinddb.model.errors import BadSetting, FolderInUse, ToolFailed
 from rewinddb.operating_system.os_calls import sync_file, sync_path
 from rewinddb.operating_system.ownership import other_owner
+from rewinddb.operating_system.paths import descendants, exists, is_dir, is_file, is_symlink
 
 LOST_AND_FOUND: Final = "lost+found"  # in the root of every new ext4 file system
 _MOUNTS: Final = Path("/proc/self/mountinfo")
@@ -29,8 +30,8 @@ def check_file(path: Path, *, overwrite: bool) -> Path:
     """Returns the file that `path` leads to. Raises BadSetting or ToolFailed if it cannot be published."""
     with reporting_os_errors(path):
         target = _resolve(path)
-        if path.exists() and not (overwrite and path.is_file()):
-            kind = "" if path.is_file() else " (not a regular file)"
+        if exists(path) and not (overwrite and is_file(path)):
+            kind = "" if is_file(path) else " (not a regular file)"
             raise BadSetting(f"Output file already exists: {path}{kind}")
         if _is_mount_point(target):
             raise BadSetting(f"{path} is a mount point, which cannot be replaced.", "Mount its directory instead.")
@@ -63,7 +64,7 @@ def publish_file(path: Path, *, overwrite: bool) -> Iterator[BinaryIO]:
 def locked_file(file: Path, subject: Path) -> Iterator[int]:
     """Opens a file for appending, creates it if necessary, and locks it. Raises FolderInUse, which names `subject`."""
     with reporting_os_errors(file):
-        is_new, owner = not file.exists(), other_owner(file)
+        is_new, owner = not exists(file), other_owner(file)
         handle = os.open(file, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW, 0o600)
     try:
         with reporting_os_errors(file):
@@ -80,11 +81,11 @@ def check_directory(path: Path, suffix: str) -> Path:
     """Returns the directory that `path` leads to. Raises BadSetting unless it is absent or empty, or ToolFailed."""
     with reporting_os_errors(path):
         target = _resolve(path)
-        if target.exists() and (
-            not target.is_dir() or any(entry.name not in (LOST_AND_FOUND, suffix) for entry in target.iterdir())
+        if exists(target) and (
+            not is_dir(target) or any(entry.name not in (LOST_AND_FOUND, suffix) for entry in target.iterdir())
         ):
             raise BadSetting(f"{path} already exists and is not an empty directory.", "Use a new or empty directory.")
-        _check_writable(next(filter(Path.exists, (target, *target.parents))))
+        _check_writable(next(filter(exists, (target, *target.parents))))
         return target
 
 
@@ -100,8 +101,8 @@ def publish_directory(path: Path, suffix: str, *, last: str = "") -> Iterator[Pa
         last: the entry that marks the directory as complete, and so must not appear before the others.
     """
     target = check_directory(path, suffix)
-    staging = target / suffix if target.exists() else target.with_name(target.name + suffix)
-    new_parents = [parent for parent in target.parents if not parent.exists()]
+    staging = target / suffix if exists(target) else target.with_name(target.name + suffix)
+    new_parents = [parent for parent in target.parents if not exists(parent)]
     owner = other_owner(target)
 
     def create() -> int:
@@ -112,7 +113,7 @@ def publish_directory(path: Path, suffix: str, *, last: str = "") -> Iterator[Pa
         yield staging
         if owner:
             owner.take(new_parents[-1:] or [staging])
-        for entry in (*staging.rglob("*"), staging):
+        for entry in (*descendants(staging), staging):
             entry.chmod(entry.stat().st_mode & 0o700)  # an existing directory keeps its own permissions
             sync_path(entry)
         _check_still_staged(handle, staging)
@@ -136,7 +137,7 @@ def _move_up(staging: Path, last: str) -> None:
         sync_path(target)
     except BaseException:
         for entry in reversed(entries):
-            if not entry.exists():
+            if not exists(entry):
                 (target / entry.name).rename(entry)
         raise
     staging.rmdir()
@@ -167,10 +168,10 @@ def _staged(staging: Path, path: Path, create: Callable[[], int], remove: Callab
 
 
 def _remove_leftover(staging: Path, path: Path, remove: Callable[[Path], None]) -> None:
-    if staging.is_symlink():
+    if is_symlink(staging):
         staging.unlink()
         return
-    handle = os.open(staging, (os.O_RDONLY if staging.is_dir() else os.O_RDWR) | os.O_NOFOLLOW)
+    handle = os.open(staging, (os.O_RDONLY if is_dir(staging) else os.O_RDWR) | os.O_NOFOLLOW)
     try:
         _lock(handle, staging, path)
         remove(staging)
@@ -210,14 +211,14 @@ def _resolve(path: Path) -> Path:
     with suppress(FileNotFoundError):
         path.stat()  # fails for a loop, and for a link that the kernel forbids this user to follow
     for link in (path, *path.parents):
-        if link.is_symlink() and not (parent := link.resolve().parent).exists():
+        if is_symlink(link) and not exists(parent := link.resolve().parent):
             raise ToolFailed(f"{link} is a link into {parent}, which does not exist.", "Is its disk mounted?")
     return path.resolve()
 
 
 def _is_mount_point(path: Path) -> bool:
     """Unlike `Path.is_mount`, this also recognizes a bind mount within one file system."""
-    if not path.exists() or not _MOUNTS.exists():
+    if not exists(path) or not exists(_MOUNTS):
         return False
     escaped = re.sub(rb"[ \t\n\\]", lambda match: b"\\%03o" % ord(match[0]), bytes(path))
     return any(line.split(b" ")[4] == escaped for line in _MOUNTS.read_bytes().splitlines())

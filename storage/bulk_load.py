@@ -19,6 +19,7 @@ from rocksdict import DBCompressionType, Options, SstFileWriter
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt
 from rewinddb.operating_system.os_calls import sync_path
+from rewinddb.operating_system.paths import exists
 from rewinddb.storage.catalog_documents import save_catalog
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix
@@ -114,7 +115,7 @@ class BulkLoad:
     """Loads rows one table at a time, each in key order. Must end with `finish` or `cancel`."""
 
     def __init__(self, directory: Path, settings: RocksSettings = DEFAULT_SETTINGS, is_packed: bool = True) -> None:
-        if directory.exists():
+        if exists(directory):
             raise Corrupt(f"{directory} already exists", "Rows can be loaded only into a new directory.")
         self._directory = directory
         self._loading = directory.with_name(directory.name + ".loading")

@@ -17,6 +17,7 @@ from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, decode_stored, packed_contents
 from rewinddb.model.effect_types import RawEffect
 from rewinddb.model.errors import StorageDamaged
+from rewinddb.operating_system.paths import exists
 from rewinddb.storage.catalog_documents import (
     INDEXES_HIGH,
     KEPT_HIGH,
@@ -116,7 +117,7 @@ def _opened_alone(file: Path, scratch: Path) -> Iterator[RocksReader]:
             with closing(RocksReader(directory, SETTINGS)) as reader:
                 yield reader
         except FileNotFoundError:
-            if file.exists():
+            if exists(file):
                 raise
             raise damage_error(file, "is missing") from None
         except StorageDamaged as error:

@@ -13,6 +13,8 @@ from typing import Final
 
 from rocksdict import Env
 
+from rewinddb.operating_system.paths import entries
+
 THREAD: Final = "rocksdb:low"
 THREADS: Final = 1  # RocksDB uses one of two background jobs for compactions, and the other one for flushes
 NICENESS: Final = 10
@@ -45,7 +47,7 @@ def lower_priority() -> None:
 
     At this niceness it gets a tenth of a fully contended core, enough for 20,000 rows of 1 KB per second.
     """
-    for task in Path("/proc/self/task").glob("*"):
+    for task in entries(Path("/proc/self/task")):
         with suppress(OSError):  # a thread may have exited, and other systems have no /proc
             if (task / "comm").read_text().strip() == THREAD:
                 os.setpriority(os.PRIO_PROCESS, int(task.name), NICENESS)

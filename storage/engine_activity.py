@@ -4,6 +4,7 @@ import heapq
 from contextlib import suppress
 from typing import Final
 
+from rewinddb.operating_system.paths import entries
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.rocks import RocksEngine
 
@@ -14,7 +15,7 @@ def engine_activity(engine: RocksEngine) -> object:
     """Returns a value that changes while the engine writes files, or completes reads in its threads."""
     sizes: dict[str, int] = {}
     with suppress(OSError):  # a compaction has just deleted the file
-        files = heapq.nlargest(NEWEST_FILES, engine.directory.glob("*.sst"), key=lambda file: file.name.zfill(20))
+        files = heapq.nlargest(NEWEST_FILES, entries(engine.directory, "*.sst"), key=lambda file: file.name.zfill(20))
         sizes = {file.name: file.stat().st_size for file in files}
     return sizes, engine.prefetcher.threads.wake_count
 

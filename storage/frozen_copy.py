@@ -15,6 +15,7 @@ from typing import Final
 
 from rewinddb.model.errors import RewindError, StorageDamaged
 from rewinddb.operating_system.os_calls import sync_path
+from rewinddb.operating_system.paths import entries, is_symlink
 from rewinddb.storage.manifest import CURRENT
 from rewinddb.storage.rocks_errors import damage_error
 
@@ -53,7 +54,7 @@ def make_lasting_copy(directory: Path, target: Path, scratch: Path) -> None:
     """Creates `target` as a durable frozen copy, which outlives `directory`. Raises as `frozen_copy`."""
     with frozen_copy(directory, scratch) as copy:
         for path in copy.iterdir():
-            if path.is_symlink():
+            if is_symlink(path):
                 raise RewindError(f"The file system of {directory} does not support hard links.")
             sync_path(path)
         sync_path(copy)
@@ -66,7 +67,7 @@ def retained_bytes(copy: Path, directory: Path) -> int:
 
 
 def _file_names(directory: Path) -> set[str]:
-    return {path.name for path in directory.glob("*.sst")}
+    return {path.name for path in entries(directory, "*.sst")}
 
 
 def _read_metadata(directory: Path) -> dict[str, bytes]:

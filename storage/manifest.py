@@ -13,6 +13,7 @@ from typing import Final
 
 import google_crc32c
 
+from rewinddb.operating_system.paths import entries
 from rewinddb.storage.engine import StoredFile
 
 CURRENT: Final = "CURRENT"  # the file that names the MANIFEST
@@ -53,7 +54,7 @@ def link_intact_state(manifest: Path, directory: Path) -> None:
     records = manifest.read_bytes()
     (directory / manifest.name).write_bytes(records[: intact_bytes(records)])
     (directory / CURRENT).write_text(f"{manifest.name}\n", encoding="utf-8")
-    for file in manifest.parent.glob("*.sst"):
+    for file in entries(manifest.parent, "*.sst"):
         (directory / file.name).symlink_to(file.absolute())
 
 

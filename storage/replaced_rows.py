@@ -13,6 +13,7 @@ from typing import Final
 import msgspec
 
 from rewinddb.operating_system.os_calls import write_atomically
+from rewinddb.operating_system.paths import exists
 
 REPLACED_NAME: Final = "replaced.msgpack"  # the saved history, in the storage directory
 MAX_BYTES: Final = 16 << 20
@@ -74,7 +75,7 @@ class ReplacedRowHistory:
 
     def load(self, file: Path, applied_index: int) -> None:
         """Loads a saved history, unless it was saved at another applied index and so would be incomplete."""
-        if not file.exists():
+        if not exists(file):
             return
         saved = msgspec.msgpack.decode(file.read_bytes(), type=_Saved)
         if saved.applied_index == applied_index:

@@ -48,6 +48,7 @@ from rocksdict import (
 )
 
 from rewinddb.model.errors import Corrupt, NoSpace, Overloaded
+from rewinddb.operating_system.paths import entries, exists
 from rewinddb.storage.compaction_governor import CompactionGovernor
 from rewinddb.storage.compactions import COMPACTIONS, lower_priority
 from rewinddb.storage.disk_latency import DiskLatency
@@ -95,13 +96,13 @@ PROPERTIES: Final = {
 
 def has_database(directory: Path) -> bool:
     """Whether a directory has any part of a database that a new one would destroy."""
-    return (directory / CURRENT).exists() or any(directory.glob("*.sst"))
+    return exists(directory / CURRENT) or any(entries(directory, "*.sst"))
 
 
 def _open(
     directory: Path, settings: RocksSettings, access: AccessType | None = None, cache: Cache | None = None
 ) -> Rdict:
-    if not (directory / CURRENT).exists() and (access is not None or has_database(directory)):
+    if not exists(directory / CURRENT) and (access is not None or has_database(directory)):
         raise damage_error(directory / CURRENT, "is missing")
     options = database_options(settings, cache)
     families = {"default": options}  # otherwise `settings` would apply only to a new database
@@ -516,7 +517,7 @@ class RocksEngine(RocksReader):
             raise convert_error(error) from error
         finally:
             self._lock.release()
-        for manifest in directory.glob("MANIFEST-*"):  # copied without being read
+        for manifest in entries(directory, "MANIFEST-*"):  # copied without being read
             if not is_complete(manifest.read_bytes()):
                 raise damage_error(self.directory / manifest.name, "does not match its checksums")
         return log_index

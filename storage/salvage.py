@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from rewinddb.model.errors import Corrupt, StorageDamaged
+from rewinddb.operating_system.paths import entries
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checking import stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
@@ -21,7 +22,7 @@ def readable_state(
 
     It tries the rows, what the intact start of their MANIFEST lists, and the checkpoints. Raises Corrupt without one.
     """
-    manifests = sorted(rows.glob("MANIFEST-*"), reverse=True)
+    manifests = sorted(entries(rows, "MANIFEST-*"), reverse=True)
     for path in (rows, *manifests, *checkpoints):
         with ExitStack() as stack:
             directory = stack.enter_context(stand_in(rows, scratch)) if path in manifests else path

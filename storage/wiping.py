@@ -17,6 +17,7 @@ from typing import Final
 
 from rewinddb.model.errors import DiskFull, RewindError
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.paths import entries
 from rewinddb.storage.compaction_sizes import Ranges, files_within
 from rewinddb.storage.engine import StoredFile, WriteSet
 from rewinddb.storage.layout import UNUSED_PREFIX
@@ -50,7 +51,7 @@ def wipe_deleted(engine: RocksEngine, ranges: Ranges, spare: SpareBytes) -> None
     _require_room(engine, rewrite_bytes(engine.files(), ranges), spare)
     _rewrite(engine, ranges)
     _renew_manifest(engine)
-    for path in engine.directory.glob(INFO_LOGS):
+    for path in entries(engine.directory, INFO_LOGS):
         os.truncate(path, 0)  # the engine keeps the newest one open
 
 
@@ -171,5 +172,5 @@ class WipingEngine(RocksEngine):
             raise NotRewritten(self.directory, file.name.lstrip("/"))
         self.close()
         RocksEngine(self.directory, self._settings).close()  # reopening writes a manifest without the deleted files
-        for path in self.directory.glob(INFO_LOGS):
+        for path in entries(self.directory, INFO_LOGS):
             path.unlink()

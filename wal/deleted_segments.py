@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from rewinddb.operating_system.paths import exists
 from rewinddb.wal.files import Files, write_all
 from rewinddb.wal.segment import Segment, page_end, spare_name
 
@@ -17,7 +18,7 @@ def deleted_segments(directory: Path, segments: Sequence[Segment], first_index: 
     except OSError:  # for example without a free descriptor, which `exists` does not need
         listed = set()
     begin = max((at for at, segment in enumerate(segments) if segment.first_index <= first_index), default=0)
-    return [segment for segment in segments[begin:] if segment.path.name not in listed and not segment.path.exists()]
+    return [segment for segment in segments[begin:] if segment.path.name not in listed and not exists(segment.path)]
 
 
 def recreate_segment(files: Files, handle: int, segment: Segment) -> None:

@@ -3,7 +3,6 @@
 Read-only, and safe to use while a server writes the log. A write in progress is left out.
 """
 
-import os
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -24,6 +23,7 @@ from rewinddb.model.effect_types import (
 )
 from rewinddb.model.errors import Corrupt, RewindError, ToolFailed
 from rewinddb.model.keys import key_from_bytes
+from rewinddb.operating_system.paths import exists
 from rewinddb.wal.files import Files, OsFiles
 from rewinddb.wal.log_state import LogState
 from rewinddb.wal.reader import OpenedLog, add_segment, decode_file, list_segments
@@ -272,10 +272,10 @@ def _decode_unless_released(files: Files, segment: Segment) -> DecodedSegment | 
     try:
         decoded = _decode(files, segment)
     except FileNotFoundError:
-        if os.path.lexists(segment.path):
+        if exists(segment.path, follow_symlinks=False):
             raise
         return None
-    return decoded if segment.path.exists() else None
+    return decoded if exists(segment.path) else None
 
 
 def _report_segment(segment: Segment, decoded: DecodedSegment, report: VerifyReport) -> None:

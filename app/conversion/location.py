@@ -22,6 +22,7 @@ from rewinddb.conf.settings import (
 )
 from rewinddb.model.errors import BadSetting, Corrupt, DiskFull
 from rewinddb.model.issue import Issue
+from rewinddb.operating_system.paths import is_dir
 from rewinddb.server.cluster.data_loss_guard import check_data_expected
 from rewinddb.server.host.data_directory import refuse_foreign_files
 from rewinddb.server.host.rethinkdb_files import CONVERSION_RECORD, excluding_rethinkdb, is_rethinkdb_directory
@@ -138,13 +139,13 @@ def _check_may_start_empty(settings: Settings, directory: Path, own_files: Colle
             "An empty database there would hide RethinkDB's data.",
             f"To serve them, start with `{_flag(directory.parent)}`. To start empty, choose another directory.",
         )
-    if (inner := directory / RETHINKDB_DIRECTORY).is_dir():
+    if is_dir(inner := directory / RETHINKDB_DIRECTORY):
         raise Corrupt(
             f"{directory} is not a data directory, but contains {RETHINKDB_DIRECTORY}.",
             f"To serve that, start with `{_flag(inner)}`. To start empty, choose an empty directory.",
         )
     check_data_expected(settings)
-    if directory.is_dir():
+    if is_dir(directory):
         refuse_foreign_files(directory, own_files)
 
 
@@ -166,7 +167,7 @@ def _is_converted(directory: Path) -> bool:
 
 def _is_unreadable(directory: Path) -> bool:
     """Whether only its name can tell that a directory is RethinkDB's."""
-    return directory.name == RETHINKDB_DIRECTORY and directory.is_dir() and not os.access(directory, os.R_OK | os.X_OK)
+    return directory.name == RETHINKDB_DIRECTORY and is_dir(directory) and not os.access(directory, os.R_OK | os.X_OK)
 
 
 def _unused(nearby: Path, data_dir: Path) -> Issue:

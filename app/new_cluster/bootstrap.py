@@ -20,6 +20,7 @@ from rewinddb.app.new_cluster.live_cluster import Sighting
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_url
 from rewinddb.conf.settings import Settings
 from rewinddb.model.backoff import Backoff
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.data_directory import RESTORING_SUFFIX, STAGING, DataDirectory
 
 WORKER_MODULE: Final = "rewinddb.app.new_cluster.bootstrap_job"
@@ -55,7 +56,7 @@ class Bootstrapper:
         self._say(f"No server has data. Checking for backups in {self._url} ...")
         code = await self.run_child(WORKER_MODULE)
         if code == 0:
-            return self._staging.exists()
+            return exists(self._staging)
         if code in tuple(Sighting):
             self._request = msgspec.structs.replace(self._request, sighting=max(self._request.sighting, Sighting(code)))
         else:

@@ -14,6 +14,7 @@ from rewinddb.app.standby.files import JobStatus, Promotion, Request, StandbyFil
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_duration, format_time
 from rewinddb.operating_system.os_calls import boot_seconds, locked_directory, wall_seconds
+from rewinddb.operating_system.paths import exists, is_dir
 
 MAX_LAG_S: Final = 60.0  # beyond the delay
 MAX_SILENCE_S: Final = 30.0  # of a job that is following
@@ -41,7 +42,7 @@ def open_standby(data_dir: Path) -> Iterator[StandbyFiles]:
     """Raises RewindError if there is none, or if the block cannot use its files."""
     files = StandbyFiles(data_dir)
     try:
-        if not files.path.is_dir():
+        if not is_dir(files.path):
             raise BadSetting(
                 f"{data_dir} is not the data directory of a standby.",
                 "Start one with `rewinddb serve --bootstrap-vault URL --standby`.",
@@ -55,7 +56,7 @@ def read_status(files: StandbyFiles) -> StandbyStatus:
     """Computes health and lag at read time, so that a job that hangs or has died cannot look healthy."""
     job = files.status.read()
     if job is None:
-        return StandbyStatus(state="promoted" if files.promoted.exists() else "stopped")
+        return StandbyStatus(state="promoted" if exists(files.promoted) else "stopped")
     position = job.position
     lag_s = None if position is None else round(max(wall_seconds() - job.current_ms / 1000, 0), 3)
     state, detail = _judge(files, job, lag_s or 0)
@@ -75,7 +76,7 @@ def read_status(files: StandbyFiles) -> StandbyStatus:
 
 
 def _judge(files: StandbyFiles, job: JobStatus, lag_s: float) -> tuple[State, str]:
-    if files.promoted.exists():
+    if exists(files.promoted):
         return "promoted", ""
     if not is_locked(files.path):
         if files.promotion.read() is None:
@@ -96,12 +97,12 @@ def promote(
     """Returns once the server is ready. A request that was not yet accepted ends with this call. Raises RewindError."""
     request = Request(str(uuid4()), to, without_vault)
     with locked_directory(files.data_dir), files.request.open("wb", buffering=0) as file:  # one sender at a time
-        if files.promoted.exists():
+        if exists(files.promoted):
             raise RewindError(f"The standby in {files.data_dir} has already been promoted.")
         file.write(msgspec.json.encode(request))
         fcntl.flock(file, fcntl.LOCK_EX)
         shown: tuple[State, str] | None = None
-        while not files.promoted.exists():
+        while not exists(files.promoted):
             _check_request(files, request)
             status = read_status(files)
             current = (status.state, status.detail if status.state == "promoting" else "")

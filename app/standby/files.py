@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from rewinddb.model.errors import Corrupt
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.paths import is_dir
 
 State = Literal["restoring", "following", "lagging", "failing", "stopped", "promoting", "promoted"]
 DIRECTORY: Final = "standby"
@@ -168,7 +169,7 @@ class StandbyFiles:
     def delete_rows(self, *kept: str, has_check: bool = False) -> None:
         """Deletes all storage directories but the named ones, and that of a check if one may be running."""
         for path in self.path.iterdir():
-            if path.is_dir() and path.name not in kept and not (has_check and path.name.startswith("made-check-")):
+            if is_dir(path) and path.name not in kept and not (has_check and path.name.startswith("made-check-")):
                 shutil.rmtree(path)
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 from rewinddb.app.standby.files import StandbyFiles
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.errors import BadSetting
+from rewinddb.operating_system.paths import entries, exists
 from rewinddb.server.host.data_directory import DataDirectory
 
 
@@ -16,12 +17,12 @@ def is_standby(settings: Bootstrap, directory: DataDirectory) -> bool:
 
 def check_role(settings: Bootstrap, path: Path) -> None:
     """Raises as `is_standby` does, without opening the directory, which a server may be using."""
-    _check_role(settings, path, has_cluster=any(path.glob("log/*")))
+    _check_role(settings, path, has_cluster=any(entries(path / "log")))
 
 
 def _check_role(settings: Bootstrap, path: Path, has_cluster: bool) -> None:
     """A promoted standby may keep its settings."""
-    has_files = StandbyFiles(path).path.exists()
+    has_files = exists(StandbyFiles(path).path)
     if settings.standby and has_cluster and not has_files:
         raise BadSetting(
             f"{path} holds the data of an ordinary server, which cannot become a standby.",
@@ -37,7 +38,7 @@ def _check_role(settings: Bootstrap, path: Path, has_cluster: bool) -> None:
 def finish_promotion(directory: DataDirectory) -> None:
     """Call when a server has become ready. Does nothing unless it was a standby until now."""
     files = StandbyFiles(directory.path)
-    if files.path.exists() and not files.promoted.exists():
+    if exists(files.path) and not exists(files.promoted):
         files.delete_rows()
         files.checkpoint.write(None)
         files.promoted.touch(mode=0o600)

@@ -77,7 +77,7 @@ class MeasuredServer:
     def disk_mb(self) -> float:
         """Returns the size of the data directory, in which hard links to one file count once."""
         sizes = {}
-        for parent, _, names in os.walk(self.process.data_dir):
+        for parent, _, names in os.walk(self.process.data_dir):  # noqa: TID251
             for name in names:
                 with suppress(FileNotFoundError):
                     status = Path(parent, name).stat()

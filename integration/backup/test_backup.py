@@ -423,7 +423,7 @@ def test_secrets_do_not_leak(start, tmp_path, monkeypatch):
     shipped(conn)
     assert any(b"rewinddb.app.worker" in line for line in seen)
     stored = []
-    for path in filter(Path.is_file, (tmp_path / "vault").rglob("*")):
+    for path in filter(Path.is_file, (tmp_path / "vault").rglob("*")):  # noqa: TID251
         with suppress(FileNotFoundError):  # the server replaces its lease and merges segments
             stored.append(path.read_bytes())
     for text in (b"b2gsIHdoYX", b"oh, what a secret"):

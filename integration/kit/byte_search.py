@@ -22,7 +22,7 @@ def files_with(secrets, *directories, keyring=None):
     needles += [needle.upper() for needle in needles]
     found = []
     for directory in directories:
-        for parent, _, names in os.walk(directory):
+        for parent, _, names in os.walk(directory):  # noqa: TID251
             for path in (Path(parent, name) for name in names):
                 with suppress(FileNotFoundError):  # the server is running
                     texts = (text.rstrip(b"\0") for text in _decodings(path, directory, keyring))  # preallocated space

@@ -93,7 +93,7 @@ class Manager:
 
 def _remove_cgroup(group):
     with suppress(OSError):
-        for directory, _, _ in os.walk(group, topdown=False):
+        for directory, _, _ in os.walk(group, topdown=False):  # noqa: TID251
             Path(directory).rmdir()
     return not group.exists()
 

@@ -252,7 +252,7 @@ def record(kind):
         generate(kind, folder)
         for log in folder.glob("*/log_file"):
             log.unlink()
-        for file in filter(Path.is_file, folder.rglob("*")):
+        for file in filter(Path.is_file, folder.rglob("*")):  # noqa: TID251
             content = file.read_bytes()
             assert name.encode() not in content, f"{file} names its path"
             assert len(host := socket.gethostname()) < 6 or host.encode() not in content, f"{file} names its host"

@@ -76,7 +76,7 @@ def free_bytes(member):
     """Includes what only the history or a running backup keeps, since writes may borrow that from the reserve."""
     size, links = 0, Counter()
     for folder in ("checkpoints", SCRATCH_DIR):
-        for parent, _, names in os.walk(member.disk.visible(member.folder / folder)):
+        for parent, _, names in os.walk(member.disk.visible(member.folder / folder)):  # noqa: TID251
             for name in names:
                 with suppress(FileNotFoundError):
                     status = Path(parent, name).stat()

@@ -37,6 +37,7 @@ from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.rethinkdb.tree_keys import END, START
 from rewinddb.model.table_definition import IndexDefinition, TableDefinition
 from rewinddb.model.users import USERS
+from rewinddb.operating_system.paths import exists, is_file
 from rewinddb.operating_system.publishing import publish_directory
 from rewinddb.reql.terms.indexes import hook_from_blob, index_from_blob
 from rewinddb.reql.terms.layouts import DEFAULT_TAG
@@ -159,11 +160,11 @@ def _advice(source: Source, arguments: str) -> str:
 
 def _remove_unfinished_move(destination: Path) -> None:
     """An empty destination, such as a mount point, is filled entry by entry, which a kill can interrupt."""
-    if (destination / STAGING_SUFFIX / _IDENTITY).exists() and not (destination / _IDENTITY).exists():
+    if exists(destination / STAGING_SUFFIX / _IDENTITY) and not exists(destination / _IDENTITY):
         for name in ("log", "rows"):
             shutil.rmtree(destination / name, ignore_errors=True)
         for entry in destination.iterdir():
-            if entry.is_file():
+            if is_file(entry):
                 entry.unlink()
 
 

@@ -14,6 +14,7 @@ from rewinddb.migration.directories.findings import Damaged, UnsupportedFormat
 from rewinddb.model.errors import Corrupt, RewindError
 from rewinddb.model.formatting import format_time
 from rewinddb.operating_system.os_calls import write_atomically
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.rethinkdb_files import CONVERSION_RECORD, rethinkdb_files
 
 Commits = dict[str, tuple[int, int] | None]
@@ -65,7 +66,7 @@ def check_unchanged(directory: Path, converted: Path) -> None:
         ) from error
     if any(record.commits.get(name) != commit for name, commit in read_commits(directory).items()):
         names = (f"{converted}.old{number or ''}" for number in count())  # an earlier return may have left one
-        ours, aside = shlex.quote(str(converted)), shlex.quote(next(one for one in names if not Path(one).exists()))
+        ours, aside = shlex.quote(str(converted)), shlex.quote(next(one for one in names if not exists(Path(one))))
         raise Diverged(
             f"RethinkDB's files in {directory} have changed since they were converted at {record.converted}, so each "
             "side may have writes that the other lacks.",

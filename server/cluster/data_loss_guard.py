@@ -15,6 +15,7 @@ from typing import Final
 from rewinddb.conf.settings import Cluster, Settings
 from rewinddb.consensus.link_protocol import Hello, LinkLimits
 from rewinddb.model.errors import RewindError
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.data_directory import DataDirectory
 
 log = logging.getLogger("rewinddb.server")
@@ -37,7 +38,7 @@ class DataMissing(RewindError):
 def check_data_expected(settings: Settings) -> None:
     """Raises DataMissing if `server.expect_data` is set and the data directory is not initialized."""
     data_dir = Path(settings.server.data_dir).absolute()
-    if settings.server.expect_data and not (data_dir / "identity.json").exists():
+    if settings.server.expect_data and not exists(data_dir / "identity.json"):
         raise DataMissing(f"There are no data in {data_dir}, but server.expect_data is set.")
 
 

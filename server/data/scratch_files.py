@@ -1,11 +1,12 @@
 """Measures scratch files, including those that have no name."""
 
 import fcntl
-import os
 import secrets
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from rewinddb.operating_system.paths import walk
 
 SCRATCH_DIR: Final = "backup"  # in the data directory
 CLAIM_SUFFIX: Final = ".claim"
@@ -35,7 +36,7 @@ class Claim:
 def scratch_bytes(folder: Path) -> int:
     """Returns the size of the files in a tree, except those that it shares with a checkpoint."""
     size = 0
-    for parent, _, names in os.walk(folder):
+    for parent, _, names in walk(folder):
         for name in names:
             with suppress(FileNotFoundError):
                 status = (path := Path(parent, name)).stat()

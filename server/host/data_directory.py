@@ -37,6 +37,7 @@ from uuid import uuid4
 from rewinddb.model.errors import Corrupt, DiskFull, FolderGone, FolderInUse
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
 from rewinddb.operating_system.ownership import other_owner
+from rewinddb.operating_system.paths import descendants, entries, exists, is_dir, is_file, is_symlink
 from rewinddb.operating_system.publishing import LOST_AND_FOUND
 from rewinddb.server.host.leftovers import DAMAGED_DIR, SNAPSHOTS_DIR
 from rewinddb.server.host.rethinkdb_files import LOG_FILE, is_rethinkdb_directory
@@ -106,10 +107,10 @@ class DataDirectory:
         self._not_data = _names_without_data(path, own_files)
         with self._reporting_os_errors():
             self._owner = other_owner(self.path)
-            self._created = [one for one in (self.path, *self.path.parents) if not one.exists()][-1:]
+            self._created = [one for one in (self.path, *self.path.parents) if not exists(one)][-1:]
             self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
             self._found = self._entry_times() if self._owner else set()
-            if not (self.path / "identity.json").exists():
+            if not exists(self.path / "identity.json"):
                 refuse_foreign_files(self.path, own_files)  # before creating any file there
             self.lock = self._take_lock()
         self._open()
@@ -117,7 +118,7 @@ class DataDirectory:
     def _open(self) -> None:
         with self._reporting_os_errors():
             self._finish_exchange()
-            self.is_new = not (self.path / "identity.json").exists()
+            self.is_new = not exists(self.path / "identity.json")
             if self.is_new:
                 self._write_identity(self._new_identity())
             self._rows_name = self._read_current()
@@ -156,14 +157,14 @@ class DataDirectory:
     def _finish_exchange(self) -> None:
         """Completes `adopt_staged` or `set_aside`, wherever it was interrupted."""
         incoming, outgoing = self.path / _INCOMING, self.path / _OUTGOING
-        if incoming.exists():
+        if exists(incoming):
             sync_path(self.path)
             (incoming / "lock").unlink(missing_ok=True)
             for entry in list(incoming.iterdir()):
                 _move_in(entry, self.path / entry.name)
             incoming.rmdir()
             sync_path(self.path)
-        if outgoing.exists():
+        if exists(outgoing):
             sync_path(outgoing)
             sync_path(self.path)
             for superseded in list(outgoing.iterdir()):
@@ -194,7 +195,7 @@ class DataDirectory:
 
     def rows_directories(self) -> list[Path]:
         """Lists the rows directories that a server or a repair has made, but not an operator's copies of them."""
-        return [one for one in self.path.iterdir() if _ROWS_NAME.fullmatch(one.name) and one.is_dir()]
+        return [one for one in self.path.iterdir() if _ROWS_NAME.fullmatch(one.name) and is_dir(one)]
 
     def use_rows(self, name: str) -> None:
         """Durably makes the subdirectory `name` the current rows directory."""
@@ -278,7 +279,7 @@ class DataDirectory:
 
     def _read_file(self, name: str) -> str:
         path = self.path / name
-        return path.read_text(encoding="utf-8") if path.exists() else ""
+        return path.read_text(encoding="utf-8") if exists(path) else ""
 
     def refuse(self, doubt: str) -> None:
         """Records why the server must not serve until the operator intervenes."""
@@ -306,7 +307,7 @@ class DataDirectory:
         try:
             is_same = os.path.samestat(os.fstat(self.lock), os.stat(f"{self.path}/lock"))  # noqa: PTH116 (often)
         except FileNotFoundError:
-            is_same = (self.path / "identity.json").exists()
+            is_same = exists(self.path / "identity.json")
         if not is_same:
             raise FolderGone(
                 f"The data directory {self.path} is gone: its volume was unmounted, or it was moved or removed.",
@@ -320,12 +321,12 @@ class DataDirectory:
 
     def give_to_owner(self) -> None:
         """Gives the directory's owner what root has written, also in an earlier command that was killed."""
-        if self._owner is None or not self.path.exists():
+        if self._owner is None or not exists(self.path):
             return
         changed = (path for path, _ in self._entry_times() - self._found)
         paths = {*changed, *self.rows_directories(), *(self.path / name for name in _DATA_NAMES)}
-        if self.log.is_symlink() and (log := self.log.resolve()).is_dir() and log.stat().st_uid == self._owner.user_id:
-            paths.update(path for path in log.iterdir() if path.is_file())
+        if is_symlink(self.log) and is_dir(log := self.log.resolve()) and log.stat().st_uid == self._owner.user_id:
+            paths.update(path for path in log.iterdir() if is_file(path))
         self._owner.take(self._created or paths)
 
     def _entry_times(self) -> set[tuple[Path, int]]:
@@ -375,14 +376,14 @@ class DataDirectory:
 
     def _stored_rows_name(self) -> str:
         path = self.path / _CURRENT
-        return path.read_text(encoding="utf-8", errors="replace").strip() if path.exists() else _ROWS
+        return path.read_text(encoding="utf-8", errors="replace").strip() if exists(path) else _ROWS
 
     def _read_current(self) -> str:
         """Returns the name of the rows directory. If its file is damaged or lost, a sole storage directory is taken."""
         name = self._stored_rows_name()
-        if any(one.name == name and one.is_dir() for one in self.path.glob(f"{_ROWS}*")):
+        if any(one.name == name and is_dir(one) for one in entries(self.path, f"{_ROWS}*")):
             return name
-        databases = [one.name for one in self.rows_directories() if (one / "CURRENT").exists()]
+        databases = [one.name for one in self.rows_directories() if exists(one / "CURRENT")]
         return databases[0] if len(databases) == 1 else _ROWS
 
     def _read_identity(self) -> Identity:
@@ -401,17 +402,17 @@ class DataDirectory:
 
 def _move_in(source: Path, target: Path) -> None:
     """Moves a file or directory over one without data. A directory on another disk stays, and receives the files."""
-    if target.is_dir() and (target.is_symlink() or target.is_mount()):
+    if is_dir(target) and (is_symlink(target) or target.is_mount()):
         for path in list(source.iterdir()):
-            if path.is_dir():
+            if is_dir(path):
                 shutil.copytree(path, target / path.name, dirs_exist_ok=True)
             else:
                 shutil.copy(path, target)
-        for path in (*source.rglob("*"), source):
+        for path in (*descendants(source), source):
             sync_path(target / path.relative_to(source))
         shutil.rmtree(source)
         return
-    if target.is_dir():
+    if is_dir(target):
         shutil.rmtree(target)
     source.replace(target)
 
@@ -438,14 +439,14 @@ def _has_exited(process: str) -> bool:
 def check_data_directory(path: Path, own_files: Collection[Path] = ()) -> None:
     """Raises what `DataDirectory` would raise for this path, and changes nothing."""
     path = path.absolute()
-    ancestor = next(ancestor for ancestor in (path, *path.parents) if ancestor.exists())
-    if not ancestor.is_dir() or not os.access(ancestor, os.W_OK | os.X_OK):
+    ancestor = next(ancestor for ancestor in (path, *path.parents) if exists(ancestor))
+    if not is_dir(ancestor) or not os.access(ancestor, os.W_OK | os.X_OK):
         raise DiskFull(f"Cannot use the data directory {path}.", f"{ancestor} must be a writable directory.")
     if ancestor != path:
         return
-    if not (path / "identity.json").exists():
+    if not exists(path / "identity.json"):
         refuse_foreign_files(path, own_files)
-    if (path / "lock").exists():
+    if exists(path / "lock"):
         lock = os.open(path / "lock", os.O_RDWR | os.O_CLOEXEC)
         try:
             if not _lock_file(lock):
@@ -463,14 +464,14 @@ def _names_without_data(path: Path, own_files: Collection[Path]) -> set[str]:
 def refuse_foreign_files(path: Path, own_files: Collection[Path]) -> None:
     """Raises Corrupt unless a directory without an identity may be initialized, or OSError."""
     known = {"log", _ROWS, "identity.json.new", "identity.json", *_names_without_data(path, own_files)}
-    if (path / _OUTGOING).is_dir() and (path / "lock").exists():
+    if is_dir(path / _OUTGOING) and exists(path / "lock"):
         return
     foreign = sorted(
         entry.name for entry in path.iterdir() if entry.name not in known and not entry.name.startswith(_SUPERSEDED)
     )
     if foreign and is_rethinkdb_directory(path):
         raise Corrupt(f"{path} is a RethinkDB data directory.", "`rewinddb serve` converts it; or use an empty one.")
-    has_log = any((path / "log").iterdir()) if (path / "log").exists() else False
+    has_log = any((path / "log").iterdir()) if exists(path / "log") else False
     if foreign or has_log:
         found = foreign[0] if foreign else "log"
         raise Corrupt(

@@ -7,6 +7,8 @@ from typing import Final, NamedTuple
 
 import psutil
 
+from rewinddb.operating_system.paths import entries, exists
+
 BLOCK_DEVICES: Final = Path("/sys/class/block")
 MOUNT_TABLE: Final = Path("/proc/self/mountinfo")
 CONTAINER_MARKERS: Final = (Path("/.dockerenv"), Path("/run/.containerenv"))
@@ -73,7 +75,7 @@ def _lifetime(mount_point: str, kind: str, device: str) -> Lifetime:
         return _BY_FILE_SYSTEM[kind]
     if device.startswith(("/dev/zram", "/dev/ram")):
         return Lifetime.MEMORY
-    if mount_point == "/" and kind in ("btrfs", "zfs") and any(marker.exists() for marker in CONTAINER_MARKERS):
+    if mount_point == "/" and kind in ("btrfs", "zfs") and any(exists(marker) for marker in CONTAINER_MARKERS):
         return Lifetime.CONTAINER  # a snapshot of the image
     return Lifetime.PERMANENT if kind == "zfs" or device.startswith("/dev/") else Lifetime.UNKNOWN
 
@@ -92,6 +94,6 @@ def _source_directory(mount_point: str) -> str:
 def _whole_disks(name: str) -> set[str]:
     """Follows partitions, logical volumes and RAID arrays down to their disks."""
     device = (BLOCK_DEVICES / name).resolve()
-    if (device / "partition").exists():
+    if exists(device / "partition"):
         return _whole_disks(device.parent.name)
-    return {disk for member in device.glob("slaves/*") for disk in _whole_disks(member.name)} or {name}
+    return {disk for member in entries(device / "slaves") for disk in _whole_disks(member.name)} or {name}

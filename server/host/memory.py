@@ -25,6 +25,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.formatting import format_size
 from rewinddb.operating_system.control_groups import cgroup_directories
 from rewinddb.operating_system.os_calls import monotonic_seconds
+from rewinddb.operating_system.paths import exists
 
 log = logging.getLogger("rewinddb.server")
 
@@ -179,7 +180,7 @@ def _rlimit_headroom() -> list[int]:
     statm = Path("/proc/self/statm")
     for kind, field in ((resource.RLIMIT_DATA, DATA), (resource.RLIMIT_AS, SIZE)):
         limit = resource.getrlimit(kind)[0]
-        if limit != resource.RLIM_INFINITY and statm.exists():
+        if limit != resource.RLIM_INFINITY and exists(statm):
             found.append(max(0, limit - int(statm.read_text().split()[field]) * resource.getpagesize()))
     return found
 

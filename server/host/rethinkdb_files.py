@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import FolderInUse, ToolFailed
+from rewinddb.operating_system.paths import exists, is_dir, is_file
 
 FILE_MAGIC: Final = b"RethinkDB\0"
 METADATA: Final = "metadata"
@@ -26,14 +27,14 @@ def rethinkdb_files(directory: Path) -> list[Path]:
     """Lists the files that are named like the metadata or a table. Raises ToolFailed."""
     try:
         named = (entry for entry in directory.iterdir() if entry.name == METADATA or _TABLE_FILE.fullmatch(entry.name))
-        return sorted(entry for entry in named if entry.is_file())
+        return sorted(entry for entry in named if is_file(entry))
     except OSError as error:
         raise ToolFailed(f"Cannot read {directory}: {error.strerror}.") from error
 
 
 def is_rethinkdb_directory(directory: Path) -> bool:
-    files = rethinkdb_files(directory) if os.access(directory, os.R_OK | os.X_OK) and directory.is_dir() else []
-    if directory / METADATA in files and (len(files) > 1 or (directory / LOG_FILE).exists()):
+    files = rethinkdb_files(directory) if os.access(directory, os.R_OK | os.X_OK) and is_dir(directory) else []
+    if directory / METADATA in files and (len(files) > 1 or exists(directory / LOG_FILE)):
         return True
     return any(map(is_rethinkdb_file, files))
 
@@ -41,7 +42,7 @@ def is_rethinkdb_directory(directory: Path) -> bool:
 def is_rethinkdb_file(path: Path) -> bool:
     """Whether it begins like the metadata or a table. A pipe is not read."""
     with suppress(OSError):
-        if path.is_file():
+        if is_file(path):
             with path.open("rb") as file:
                 return file.read(len(FILE_MAGIC)) == FILE_MAGIC
     return False

@@ -19,6 +19,7 @@ from rewinddb.model.documents import Row
 from rewinddb.model.storage_findings import Finding
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.host.leftovers import DAMAGED_DIR
 from rewinddb.server.integrity.check import Position
@@ -174,7 +175,7 @@ def new_generation(data_dir: Path, kind: str) -> Path:
 
 def set_rows_aside(data_dir: Path, rows: Path) -> None:
     """Moves replaced rows to `damaged/`, where the operator can still examine them."""
-    if rows.exists():
+    if exists(rows):
         sync_path(rows.replace(new_generation(data_dir, "rows")).parent)
 
 

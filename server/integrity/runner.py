@@ -10,6 +10,7 @@ from typing import Final
 from msgspec.structs import replace
 from twisted.internet.threads import deferToThread
 
+from rewinddb.operating_system.paths import entries
 from rewinddb.server.integrity.check import Check, CheckResult, CheckStorage, Position
 from rewinddb.server.jobs.launcher import WorkerLauncher
 from rewinddb.server.jobs.sleeper import Sleeper
@@ -47,7 +48,7 @@ def _is_small(request: CheckStorage) -> bool:
     for path, end in request.segments:
         with suppress(FileNotFoundError):
             total += end or path.stat().st_size
-    for file in (file for directory in directories for file in directory.glob("*.sst")):
+    for file in (file for directory in directories for file in entries(directory, "*.sst")):
         if total > MAX_INLINE_BYTES:
             break
         if file.name not in seen:

@@ -15,6 +15,7 @@ from typing import Final
 
 from rewinddb.model.errors import NoScratchSpace
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.data.disk_space import measure, spare_bytes
 from rewinddb.server.data.scratch_files import scratch_bytes
 
@@ -78,4 +79,4 @@ class ScratchGuard:
 
 def _existing(folder: Path | None) -> Path:
     path = Path(gettempdir()) if folder is None else folder.absolute()
-    return next(filter(Path.exists, (path, *path.parents)))
+    return next(filter(exists, (path, *path.parents)))

@@ -22,10 +22,9 @@ def source_commit() -> str:
 
 
 def _describe(checkout: Path) -> str:
-    if not (checkout / ".git").exists():  # git would describe an enclosing repository
-        return UNKNOWN
     command = ["git", "describe", "--always", "--dirty", "--exclude=*", f"--abbrev={DIGITS}"]
     try:
+        (checkout / ".git").stat()  # without it, git would describe an enclosing repository
         return subprocess.run(command, cwd=checkout, capture_output=True, text=True, check=True).stdout.strip()
-    except OSError, subprocess.CalledProcessError:  # git is missing, or the checkout belongs to another user
+    except OSError, subprocess.CalledProcessError:  # no git, no checkout, or that of another user
         return UNKNOWN

@@ -42,7 +42,7 @@ def test_stray_file_in_every_directory_changes_nothing(vault, root, tmp_path, na
         (path.symlink_to if name == ".#link" else path.write_text)("nothing")
     assert list_vault(vault) == before
     assert expire(vault, RetentionPolicy(keep_images=1), 9000).expiry.images == ("i2",)
-    assert not vault.files("images/i2") and os.path.lexists(root / "images" / name)
+    assert not vault.files("images/i2") and os.path.lexists(root / "images" / name)  # noqa: TID251
     assert verify(vault, "files", no_progress).problems == []
     assert copy_vault(vault, OfflineVault(f"file://{tmp_path}/copy"), no_progress).problems == ()
 

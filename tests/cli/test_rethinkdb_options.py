@@ -1,6 +1,7 @@
 """RethinkDB's command lines and settings files start this server, or explain the difference."""
 
 import errno
+import os
 from pathlib import Path
 
 import pytest
@@ -181,14 +182,11 @@ def test_unsupported_commands_explain_the_alternative(subcommand):
     assert "RewindDB" in result.output
 
 
-def test_default_directory_that_cannot_be_examined_is_an_error(monkeypatch):
-    def denied(path):
-        raise PermissionError(errno.EACCES, "Permission denied")
-
-    monkeypatch.setattr(Path, "exists", denied)  # root may enter any directory
-    result = CliRunner().invoke(main, ["rethinkdb", "--bind", "all"], catch_exceptions=False)
-    monkeypatch.undo()
-    assert result.exit_code == 1 and "rethinkdb_data: Permission denied" in result.stderr
+def test_default_directory_that_cannot_be_examined_is_an_error(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("rethinkdb_data").symlink_to("rethinkdb_data")  # a loop, because root may enter any directory
+    result = CliRunner().invoke(main, ["rethinkdb"], catch_exceptions=False)
+    assert result.exit_code == 1 and f"rethinkdb_data: {os.strerror(errno.ELOOP)}" in result.stderr
 
 
 @pytest.mark.parametrize(("in_file", "is_reported"), [("other", True), ("used", False), ("rewinddb_data", False)])

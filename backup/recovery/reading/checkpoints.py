@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from rewinddb.model.errors import Corrupt, RewindError, StorageDamaged
+from rewinddb.operating_system.paths import exists
 
 CHECKPOINTS_DIR: Final = "checkpoints"  # in the data directory
 RETAINED_LOG_DIR: Final = "log"
@@ -82,7 +83,7 @@ def parse_checkpoint_name(name: str) -> Checkpoint | None:
 
 def list_checkpoints(folder: Path) -> list[Checkpoint]:
     """Lists the checkpoints in a `checkpoints` directory, oldest first. The directory may be missing."""
-    entries = folder.iterdir() if folder.exists() else ()
+    entries = folder.iterdir() if exists(folder) else ()
     return sorted(checkpoint for entry in entries if (checkpoint := parse_checkpoint_name(entry.name)) is not None)
 
 
@@ -93,7 +94,7 @@ def lock_checkpoint(folder: Path) -> int:
     except FileNotFoundError as error:
         raise _deleted_error(folder) from error
     fcntl.flock(handle, fcntl.LOCK_SH)
-    if not folder.exists():  # renamed before the lock was acquired
+    if not exists(folder):  # renamed before the lock was acquired
         os.close(handle)
         raise _deleted_error(folder)
     return handle

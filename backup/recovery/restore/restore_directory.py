@@ -26,6 +26,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import DiskFull
 from rewinddb.model.formatting import format_size
+from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import check_directory, publish_directory
 from rewinddb.server.cluster.new_log import copy_effects, create_log
 from rewinddb.server.data.disk_space import measure
@@ -118,7 +119,7 @@ def without_kept_rows(planned: RestorePlan | PartialRestorePlan) -> RestorePlan 
 def check_space(data_dir: Path, needed: int) -> None:
     """Raises DiskFull unless the file system on which `data_dir` will be created has room."""
     target = data_dir.resolve()
-    existing = next(filter(Path.exists, (target, *target.parents)))
+    existing = next(filter(exists, (target, *target.parents)))
     space = measure(existing)
     if needed >= space.new_server_bytes:
         free = format_size(space.free_bytes)

@@ -27,6 +27,7 @@ from rewinddb.model.errors import DiskFull, UnfitArchive
 from rewinddb.model.formatting import format_size
 from rewinddb.model.packed_rows import compress_rows, encode_rows
 from rewinddb.model.selection import TableName
+from rewinddb.operating_system.paths import entries, exists
 from rewinddb.server.data.disk_space import Space, measure
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
@@ -114,7 +115,7 @@ def estimate_room(
 
 
 def _measure(scratch: Path) -> Space:
-    return measure(next(folder for folder in scratch.parents if folder.exists()))
+    return measure(next(folder for folder in scratch.parents if exists(folder)))
 
 
 def _check_room(scratch: Path, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]) -> None:
@@ -124,7 +125,7 @@ def _check_room(scratch: Path, size: int, rebuilt: Iterable[RowChunk], on_rows: 
     tables and deleted rows, so if they seem too large, the rows are measured.
     """
     space = _measure(scratch)
-    if space.fits_scratch(2 * (size + sum(file.stat().st_size for file in scratch.glob("*.sst")))):
+    if space.fits_scratch(2 * (size + sum(file.stat().st_size for file in entries(scratch, "*.sst")))):
         return
     rows = 0
     for chunk in rebuilt:

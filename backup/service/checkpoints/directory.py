@@ -32,6 +32,7 @@ from rewinddb.backup.service.checkpoints.policy import CheckpointUsage
 from rewinddb.model.errors import RewindError
 from rewinddb.model.storage_findings import UNREADABLE, Finding
 from rewinddb.operating_system.os_calls import sync_path, write_atomically
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.host.data_directory import DataDirectory
 from rewinddb.server.integrity.records import new_generation
 from rewinddb.wal.segment import Segment
@@ -85,7 +86,7 @@ class CheckpointDirectory:
 
     def ensure_directory(self, folder: Path) -> None:
         """Creates a missing directory and syncs its parents, so that its contents survive a power loss."""
-        if not folder.exists():
+        if not exists(folder):
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)
             for above in (self.path, self._data.path):
                 sync_path(above)
@@ -263,7 +264,7 @@ class CheckpointDirectory:
 
 
 def _entries(folder: Path) -> list[Path]:
-    return sorted(folder.iterdir()) if folder.exists() else []
+    return sorted(folder.iterdir()) if exists(folder) else []
 
 
 def _read_terms(file: Path) -> TermRuns:

@@ -22,6 +22,7 @@ from rewinddb.backup.vaults.planning.successors import (
 from rewinddb.conf.settings import Bootstrap
 from rewinddb.model.errors import RewindError
 from rewinddb.model.succession import Succession
+from rewinddb.operating_system.paths import exists, is_dir
 from rewinddb.server.jobs.messages import SimpleRequest
 from rewinddb.server.jobs.pipe import SimplePipe
 
@@ -119,7 +120,7 @@ def _check_mounted(url: str) -> None:
         return
     path, hint = Path(directory), "Mount its volume, or create the directory for the server's OS user."
     try:
-        if path.exists() or path.parent.is_mount() or (path.parent.is_dir() and any(path.parent.iterdir())):
+        if exists(path) or path.parent.is_mount() or (is_dir(path.parent) and any(path.parent.iterdir())):
             return
     except OSError as error:
         raise VaultUnavailable(f"The directory {path} cannot be checked: {error}.", hint) from error

@@ -22,6 +22,8 @@ from rewinddb.conf.settings import CONVERTED_DIR
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import DiskFull, RewindError, ToolFailed
+from rewinddb.operating_system.paths import entries, exists, walk
+from rewinddb.operating_system.publishing import LOST_AND_FOUND
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.cursor_files import PURGE_GRACE_S, release_for_purge
 from rewinddb.server.data.disk_space import measure, spare_bytes
@@ -41,7 +43,7 @@ POLL_S: Final = 0.2
 RELEASE_WAIT_S: Final = 60.0  # for compactions, readers and backups to give up the files that they still hold
 RETRY_S: Final = 1.0
 RENEWAL_BYTES: Final = 6 * MAX_MANIFEST_BYTES  # a new manifest briefly takes up to this, whatever the size of the rows
-NOT_SEARCHED: Final = ("branches", "superseded-")  # directories with other data sets
+NOT_SEARCHED: Final = ("branches", "superseded-", LOST_AND_FOUND)  # other data sets, and what only root can read
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -113,7 +115,7 @@ class LocalPurge:
         try:
             has_files = path.name == CONVERTED_DIR and any(map(is_rethinkdb_file, rethinkdb_files(path.parent)))
         except ToolFailed:  # it cannot be listed
-            has_files = (path / CONVERSION_RECORD).exists()
+            has_files = exists(path / CONVERSION_RECORD)
         return str(path.parent) if has_files else ""
 
     async def run(self) -> None:
@@ -224,7 +226,7 @@ class LocalPurge:
             await server.node.flush()
             await sleep(POLL_S)
         store.keep_spares()
-        for torn in store.directory.glob("*.broken"):
+        for torn in entries(store.directory, "*.broken"):
             torn.unlink()
 
 
@@ -253,7 +255,7 @@ def affected_ranges(catalog: Catalog, planned: Collection[int] = ()) -> list[tup
 
 def _file_sizes(rows: Path) -> dict[str, int]:
     sizes = {}
-    for path in rows.glob("*.sst"):
+    for path in entries(rows, "*.sst"):
         with suppress(FileNotFoundError):
             sizes[path.name] = path.stat().st_size
     return sizes
@@ -278,6 +280,6 @@ def _first_old_file(data_dir: Path, rewritten_ns: int, current: Collection[int])
 
 
 def _storage_files(data_dir: Path) -> Iterator[Path]:
-    for directory, below, names in os.walk(data_dir):
+    for directory, below, names in walk(data_dir):
         below[:] = [name for name in below if not name.startswith(NOT_SEARCHED)]
         yield from (Path(directory, name) for name in names if name.endswith(".sst"))

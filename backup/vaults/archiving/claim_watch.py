@@ -19,6 +19,7 @@ from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.model.errors import RewindError
 from rewinddb.operating_system.os_calls import boot_seconds
+from rewinddb.operating_system.paths import is_dir
 
 LOCAL_POLL_S: Final = 1.0
 REMOTE_POLL_S: Final = 10.0  # object stores charge for listings
@@ -29,9 +30,10 @@ def create_claims_directory(url: str, family: str) -> None:
 
     An NFS client remembers that a name is missing, so without the directory it would see the first claim late.
     """
-    if (base := local_directory(base_url(url))) is not None and Path(base).is_dir():
+    if (base := local_directory(base_url(url))) is not None:
         with suppress(OSError):  # a promotion creates it too
-            DirectoryStore(base).make_directory(Path(base, CLAIMS, family))
+            if is_dir(Path(base)):
+                DirectoryStore(base).make_directory(Path(base, CLAIMS, family))
 
 
 class ClaimWatch:

@@ -20,6 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from rewinddb.operating_system.os_calls import write_atomically
+from rewinddb.operating_system.paths import entries
 
 WRITERS: Final = "writers"
 RENEW_INTERVAL_S: Final = 10.0
@@ -124,7 +125,7 @@ def save_token(data_dir: Path, key: str, token: str, stored: str = "") -> None:
 
 def token_records(data_dir: Path) -> dict[str, list[TokenRecord]]:
     """Returns what the other members need in order to recognize this cluster's tokens, by `LastToken.key`."""
-    keys = {file.name.partition(".")[0] for file in (data_dir / WRITERS).glob("*.json")}
+    keys = {file.name.partition(".")[0] for file in entries(data_dir / WRITERS, "*.json")}
     return {key: _newest(_records(data_dir, key)) for key in keys if key.isalnum()}
 
 

@@ -11,6 +11,7 @@ from typing import Final
 from rewinddb.backup.stores.failures import read_only_hint
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.user_paths import expand_home
+from rewinddb.operating_system.paths import exists, is_dir
 
 LOCAL_SCHEMES: Final = frozenset({"file", "local"})
 SSH_SCHEMES: Final = frozenset({"ssh", "sftp"})
@@ -83,14 +84,14 @@ def directory_creation_error(url: str) -> str:
     if directory is None:
         return ""
     missing = None
-    for path in (Path(directory), *Path(directory).parents):
-        if not os.path.lexists(path):
-            missing = path
-            continue
-        if not path.is_dir():
-            return f"{url} cannot be created: {path} is not a directory."
-        break
     try:
+        for path in (Path(directory), *Path(directory).parents):
+            if not exists(path, follow_symlinks=False):
+                missing = path
+                continue
+            if not is_dir(path):
+                return f"{url} cannot be created: {path} is not a directory."
+            break
         if missing is not None:
             missing.mkdir()
             missing.rmdir()

@@ -39,6 +39,7 @@ from rewinddb.backup.vaults.format.sealing import DEFAULT_LEVEL, Keyring, digest
 from rewinddb.model.errors import BadSetting, RewindError, UnfitArchive
 from rewinddb.model.user_paths import has_variable
 from rewinddb.operating_system.os_calls import boot_seconds
+from rewinddb.operating_system.paths import is_dir
 
 FORMAT: Final = 1
 NAME: Final = re.compile(r"[A-Za-z0-9._-]+(/[A-Za-z0-9._-]+)*\Z")
@@ -333,13 +334,13 @@ def check_new_url(url: str) -> None:
 
     scheme, _, location = url.partition("://")
     directory = local_directory(url)
-    if url != url.strip() and not (directory and Path(directory).is_dir()):
+    if url != url.strip() and not (directory and is_dir(Path(directory))):
         raise BadSetting(f"The URL {url!r} begins or ends with white space.", "Remove it.")
     if scheme.partition("::")[0] not in available_protocols():
         raise BadSetting(
             f"{scheme}:// is not a supported URL scheme.", "Use file://, s3://, gs://, abfs://, ssh:// or sftp://."
         )
-    if has_variable(url) and not (directory and Path(directory).is_dir()):
+    if has_variable(url) and not (directory and is_dir(Path(directory))):
         raise BadSetting(f"{url} contains a variable, which is not expanded here.", "Replace it with its value.")
     if directory is not None:
         return
