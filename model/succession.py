@@ -82,15 +82,11 @@ class Claim(Struct, frozen=True):
 
 
 class Replacement(Document, frozen=True, kw_only=True):
-    """The claim of another cluster that has fenced this one, and the ID of the vault in which it was found.
-
-    A cluster that was replaced under 0.10.0 or earlier lacks `refuses_reads`, and its rows stay readable as they were.
-    """
+    """The claim of another cluster that has fenced this one, and the ID of the vault in which it was found."""
 
     number: int
     cluster_id: str
     vault_id: str
-    refuses_reads: bool = False
 
 
 class Succession(Document, frozen=True, kw_only=True):
@@ -131,7 +127,7 @@ class Succession(Document, frozen=True, kw_only=True):
 
     @property
     def refuses_reads(self) -> bool:
-        return self.replaced_by is not None and self.replaced_by.refuses_reads
+        return self.replaced_by is not None
 
     def is_fenced_by(self, number: int, cluster_id: str) -> bool:
         """Whether the newest claim of its family, which has this number and holder, replaces this cluster."""

@@ -119,9 +119,7 @@ class Fence:
         self.claims[vault_id] = claim
         if claim is not None and not claim.problem and self.stored.is_fenced_by(claim.number, claim.cluster_id):
             if self._seen is None or claim.number > self._seen.number:
-                self._seen = Replacement(
-                    number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id, refuses_reads=True
-                )
+                self._seen = Replacement(number=claim.number, cluster_id=claim.cluster_id, vault_id=vault_id)
             self.sync()
             self._start_recording()
 
