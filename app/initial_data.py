@@ -59,9 +59,12 @@ def read_password_file(file: str, setting: str) -> str:
 
 
 def check_initial_password(settings: Settings) -> None:
-    """Raises BadSetting if a new server would lack a required password. A joining server gets the cluster's users."""
+    """Raises BadSetting if a new server would lack a required password.
+
+    A server that joins a cluster or restores a vault gets its users from there, so it is checked only once it has them.
+    """
     is_new = not exists(Path(settings.server.data_dir) / "identity.json")
-    if is_new and not settings.cluster.join:
+    if is_new and not (settings.cluster.join or settings.bootstrap.vault):
         check_password(settings, bool(initial_password(settings.admin)))
 
 

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ from rethinkdb import errors, r
 from integration import DEADLINE_S, ROOT
 from integration.kit.faults.patches import patched
 from integration.kit.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
+from integration.kit.vaults import add_vault, done, shipped
 from rewinddb.app.server_process import COMMAND, DRIVER_PORT, FREE_PORTS, ServerProcess, StartupFailed
 from rewinddb.server import VERSION
 
@@ -269,3 +271,21 @@ def test_rethinkdb_repl_runs_a_health_check(server):
 def test_ready_server_lists_itself_as_a_member(tmp_path):
     with ServerProcess(tmp_path, command=patched(COMMAND, "late_member_document")) as server, server.connect() as conn:
         assert r.db("rethinkdb").table("members").count().run(conn) == 1
+
+
+@pytest.mark.own_vaults
+@pytest.mark.not_deployed("it starts its own servers")
+def test_password_of_a_recovered_server_is_checked_after_the_restore(start, tmp_path):
+    url, server = (tmp_path / "vault").as_uri(), start()
+    conn = server.connect()
+    add_vault(conn, url)
+    done(conn, "backups")
+    flags = "--bind", "all", "--bootstrap-vault"
+    copy = shutil.copytree(tmp_path / "vault", tmp_path / "copy").as_uri()
+    refused = rewinddb("serve", *flags, copy, "-d", str(tmp_path / "open"), *FREE_PORTS, environment=dict(os.environ))
+    assert "admin has no password" in refused.stderr and "driver connections" not in refused.stdout
+
+    r.db("rethinkdb").table("users").get("admin").update({"password": "former"}).run(conn)
+    shipped(conn)
+    assert server.stop() == 0
+    start(*flags, url, data_dir=tmp_path / "new", environment=dict(os.environ)).connect(password="former").close()
