@@ -1,6 +1,7 @@
 """`rewinddb at`: serves the data at a recovery target, read-only, over the driver protocol.
 
 It is an ordinary server on a temporary restore that rejects writes, so every read behaves as it did at that time.
+Only its users are not those of that time: like a branch, it admits nobody whom the newest known state refuses.
 """
 
 import shutil
@@ -17,8 +18,14 @@ from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
 from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
 from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
+from rewinddb.backup.service.table_successors import access_catalog
+from rewinddb.branches.accounts import Inheritance, ServerAccounts, account_effects
 from rewinddb.conf.settings import load
+from rewinddb.model.catalog import Catalog
+from rewinddb.model.effect import Effect
 from rewinddb.model.formatting import format_time
+from rewinddb.model.users import USERS
+from rewinddb.server.cluster.new_log import copy_effects
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,14 +39,26 @@ class PointInTimeOptions:
 
 def serve_point_in_time(
     planned: RestorePlan | PartialRestorePlan,
+    newest: Catalog,
     options: PointInTimeOptions,
     progress: Progress,
     now_ms: Callable[[], int],
     on_ready: Callable[[NewCluster], None],
 ) -> int:
-    """Restores the target, builds its indexes and serves it until stopped. Returns the exit code."""
+    """Restores the target, builds its indexes and serves it until stopped. Returns the exit code.
+
+    `newest` has the users and grants that apply.
+    """
+
+    def first_effects(catalog: Catalog, cluster_id: str, log_index: int) -> list[Effect]:
+        effects = copy_effects(catalog, cluster_id)
+        if users := USERS.all(newest):  # backups of single tables have none
+            accounts = ServerAccounts(access_catalog(newest, users), credential=None)
+            effects += account_effects(catalog, accounts, Inheritance(log_index=log_index, is_past=True))
+        return effects
+
     with scratch_directory(options.scratch) as scratch:
-        cluster = restore_to_directory(planned, scratch / "data", progress, now_ms)
+        cluster = restore_to_directory(planned, scratch / "data", progress, now_ms, first_effects)
         on_ready(cluster)
         return _serve(cluster, options)
 

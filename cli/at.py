@@ -69,8 +69,8 @@ def at(ctx: click.Context, /, target: str, **flags: Any) -> None:
     """Serve a past state to drivers, read-only, until stopped.
 
     A running server (-c) serves a copy that shares its files, on a separate port. With --vault, the state is restored
-    locally and no server is needed. A server applies its present users and grants, and a vault has those of that time.
-    The copy is deleted at the end.
+    locally and no server is needed. The copy has the newest users, passwords and grants of the server or vault,
+    and is deleted at the end.
     """
     output, vault_args = Output(flags), VaultArguments.pop_from(flags)
     local_options = {name: flags.pop(name) for name in VAULT_ONLY_OPTIONS}
@@ -108,6 +108,7 @@ def _serve_from_vault(
 ) -> int:
     """Restores the state and serves it in this process. Returns the exit code."""
     from rewinddb.app.point_in_time_server import PointInTimeOptions, serve_point_in_time
+    from rewinddb.backup.recovery.reading.newest_users import newest_catalog, newest_history
     from rewinddb.backup.recovery.reading.restore_plan import retry_with_older_image
     from rewinddb.backup.recovery.restore.gap_report import gaps_at_restore
     from rewinddb.backup.recovery.restore.partial_restore import plan_full_restore
@@ -119,9 +120,10 @@ def _serve_from_vault(
         if dry_run:
             output.done(planned.describe(), planned.as_plain())
         output.notice(*planned.describe())
+        newest = newest_catalog(newest_history(vault_args.access(), vault, now_ms()))
         options = PointInTimeOptions(driver_port, "0.0.0.0" if bind == "all" else bind, temp_dir)
         return serve_point_in_time(
-            planned, options, RestoreProgressBar(bar), now_ms, partial(report_ready, planned.base)
+            planned, newest, options, RestoreProgressBar(bar), now_ms, partial(report_ready, planned.base)
         )
 
     def report_ready(base: RestorePlan, cluster: NewCluster) -> None:

@@ -11,7 +11,7 @@ import time
 
 import pytest
 from rethinkdb import r
-from rethinkdb.errors import ReqlOpFailedError, ReqlPermissionError
+from rethinkdb.errors import ReqlAuthError, ReqlOpFailedError, ReqlPermissionError
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.cli import run_cli
@@ -452,3 +452,32 @@ def test_denial_applies_to_copies(conn, server, shop, tmp_path):
         r.db("rethinkdb").grant("eve", {"read": True, "write": True}).run(conn)
         with pytest.raises(ReqlPermissionError):
             restores.insert({"to": "latest", "table": "shop.ring", "as": {"shop.ring": "shop.mine"}}).run(eve)
+
+
+def test_at_from_a_vault_has_its_newest_logins(start, tmp_path):
+    conn, users, url = start().connect(), r.db("rethinkdb").table("users"), (tmp_path / "vault").as_uri()
+    r.table_create("notes").run(conn)
+    for name in ("gone", "revoked", "kept"):
+        users.insert({"id": name, "password": "old"}).run(conn)
+        r.table("notes").grant(name, {"read": True}).run(conn)
+    add_vault(conn, tmp_path / "vault")
+    job(conn, "backups", id="first")
+    then = moment(conn)
+    users.get("gone").delete().run(conn)
+    r.table("notes").grant("revoked", {"read": False}).run(conn)
+    users.get_all("kept", "admin").update({"password": "new"}).run(conn)
+    shipped_all(conn)
+    flags = ["at", then, "--vault", url, "--driver-port", "0", "--temp-dir", str(tmp_path)]
+    with subprocess.Popen([sys.executable, "-m", "rewinddb", *flags], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            port = next(int(found[1]) for line in process.stdout if (found := re.search(r"driver .* port (\d+)", line)))
+            for user, password in (("gone", "old"), ("kept", "old"), ("admin", "")):
+                with pytest.raises(ReqlAuthError):
+                    r.connect(port=port, user=user, password=password)
+            with r.connect(port=port, user="revoked", password="old") as past, pytest.raises(ReqlPermissionError):
+                r.table("notes").count().run(past)
+            for user in ("kept", "admin"):
+                with r.connect(port=port, user=user, password="new") as past:
+                    assert r.table("notes").count().run(past) == 0
+        finally:
+            process.terminate()
