@@ -212,6 +212,7 @@ def check(name: str | None, **flags: Any) -> None:
             from rewinddb.backup.vaults.planning.inventory import list_vault
 
             checks = _check_contents(str(vault_args.vault), to_builtins(list_vault(vault_args.open().vault)))
+            checks += _check_location(vault_args.access().url)
         else:
             with AdminClient(pop_connection_params(flags)) as client:
                 rows = started_vaults(client, name or vault_args.vault)
@@ -245,12 +246,28 @@ def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
     checks = [
         (f"{name}: log is shipped", "" if row["state"] == OK else trouble),
         (f"{name}: log without holes", f"lacks entries {missing[0]} to {missing[1]}" if missing else ""),
+        *_check_storage(name, row.get("storage_warning")),
     ]
     try:
         contents = client.row("vault_contents", name) or {}
     except ToolFailed as error:
         return [*checks, (f"{name}: can be read", error.message)]
     return [*checks, *_check_contents(name, contents), *_check_promises(client, name)]
+
+
+def _check_storage(name: str, warning: str | None) -> list[Check]:
+    return [(f"{name}: is on lasting storage", warning)] if warning else []
+
+
+def _check_location(url: str) -> list[Check]:
+    """Without a server, the data's storage is unknown. This process may also run in a container of its own."""
+    from rewinddb.backup.service.vault_storage import describe_lifetime
+    from rewinddb.server.host.disks import Lifetime, storage_of
+
+    storage = None if (directory := local_directory(url)) is None else storage_of(Path(directory))
+    if storage is None or storage.lifetime is not Lifetime.MEMORY:
+        return []
+    return _check_storage(url, describe_lifetime(url, storage))
 
 
 def _check_promises(client: AdminClient, name: str) -> list[Check]:

@@ -21,11 +21,13 @@ import random
 import tempfile
 import time
 from collections import defaultdict
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from rewinddb.operating_system.os_calls import sync_file
+from rewinddb.server.host.disks import Lifetime, storage_of
 from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
@@ -58,6 +60,8 @@ def pytest_addoption(parser, pluginmanager):
 @pytest.hookimpl(tryfirst=True)  # before pytest chooses the directory
 def pytest_configure(config):
     """`make test` keeps its files in memory if there is room. All other runs wait for a real disk, and keep them."""
+    if storage_of(Path(tempfile.gettempdir())).lifetime is Lifetime.MEMORY:  # where a vault would raise an issue
+        os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/var/tmp")
     if os.environ.get("HYPOTHESIS_PROFILE") != "quick" or config.option.basetemp or not os.access(MEMORY_DISK, os.W_OK):
         return
     disk = os.statvfs(MEMORY_DISK)

@@ -6,6 +6,7 @@ Issues are derived from the current state rather than toggled by events, which c
 import shlex
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import KW_ONLY, dataclass
+from pathlib import Path
 from typing import Final
 
 from rewinddb.backup.service.archiver import REFUSED, UNAVAILABLE, Archiver, ArchiveStatus
@@ -40,6 +41,7 @@ class BackupIssues:
     archiver: Archiver
     inventory: VaultInventory
     _: KW_ONLY
+    data_dir: Path
     max_gap_s: float
     max_age_s: float
     access_errors: Callable[[str], Mapping[str, str | None]]
@@ -105,6 +107,8 @@ class BackupIssues:
                 "keeps growing and restores slow down. Allow deletions, and protect the vault with object versions."
             )
             yield Issue.warning("backup_vault_append_only", name, text, {"vault": name, "url": vault.url})
+        if warning := self.inventory.protection(vault.id, self.data_dir).warning:
+            yield Issue.critical("backup_vault_temporary", name, warning, {"vault": name, "url": vault.url})
         if status.warning:
             yield Issue.warning("backup_vault_exposed", name, status.warning, info)
         if secret := find_secret({"url": vault.url, "options": vault.options}):

@@ -111,6 +111,7 @@ class BackupService:
             documents,
             self.archiver,
             self.inventory,
+            data_dir=context.data_dir,
             max_gap_s=settings.alarm_gap_ms / 1000,
             max_age_s=settings.alarm_age_ms / 1000,
             access_errors=self.peers.access_errors,

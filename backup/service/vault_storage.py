@@ -25,12 +25,19 @@ class Protection(NamedTuple):
     warning: str | None = None
 
 
+def describe_lifetime(name: str, vault: Storage) -> str:
+    """Says when the storage of a vault will be deleted, or returns "" if it lasts."""
+    return f"The vault {name} {_WARNINGS[vault.lifetime]}" if vault.lifetime in _WARNINGS else ""
+
+
 def judge_storage(name: str, vault: Storage, data: Storage) -> Protection:
     if not vault.disks:
         return Protection("remote")
     shares_disk = not set(vault.disks).isdisjoint(data.disks)
-    if vault.lifetime in _WARNINGS and vault != data:  # on the same mount, the same-disk warning applies
-        return Protection("data_disk" if shares_disk else "temporary", f"The vault {name} {_WARNINGS[vault.lifetime]}")
+    # A container's or a pod's files survive a restart. If the data is there too, the same-disk warning applies.
+    is_beside_data = vault == data and vault.lifetime in (Lifetime.CONTAINER, Lifetime.POD)
+    if vault.lifetime in _WARNINGS and not is_beside_data:
+        return Protection("data_disk" if shares_disk else "temporary", describe_lifetime(name, vault))
     if shares_disk:
         return Protection("data_disk")
     return Protection("local" if vault.lifetime is Lifetime.PERMANENT else None)

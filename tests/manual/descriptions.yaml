@@ -63,6 +63,7 @@ issues:
   backup_vault_unconfirmed: After a recovery, a vault [may be an empty mount point](vaults.md#when-a-vault-is-unavailable)
   backup_vault_broken: The archived log has a gap. The server takes a base backup
   backup_vault_exposed: Other accounts can read a vault. The description has the command that fixes it
+  backup_vault_temporary: "A vault is on [storage that does not last](vaults.md). Add one on a disk or on remote storage, and remove this one"
   backup_vault_not_shared: A member could not write to the vault if it became leader
   backup_vault_of_other_cluster: "This cluster has no vault, and another cluster's vault was refused within the last hour.
     [Your data may be there](disaster-recovery.md#rebuild-from-the-vault)"
