@@ -55,13 +55,14 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
             found = run(is_dry=True, keys=list(readings))
             return [count > 0 or at in found["erased_before"] for at, count in enumerate(found["versions"])]
 
-        selection = RepairSelection.from_arguments(keys=resolve_keys(keys, table, are_known), where=flags["where"])
+        resolved = resolve_keys(keys, table, are_known)
+        selection = RepairSelection.from_arguments(keys=resolved.keys, where=flags["where"])
         request |= {**selection.as_fields(), "dropped": flags["dropped"], "purge": purge}
         if purge and not dry_run and not flags["yes"]:
-            _confirm(run(is_dry=True), keys)
-        row = run(dry_run)
+            _confirm(resolved.added_to(run(is_dry=True)), resolved.typed)
+        row = resolved.added_to(run(dry_run))
         output.warn(*row["warnings"])
-        output.done(list(format_erasure(row, keys)), row)
+        output.done(list(format_erasure(row, resolved.typed)), row)
 
 
 def _confirm(preview: Row, keys: Sequence[str]) -> None:

@@ -75,7 +75,7 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
                 return found
 
         try:
-            [reading] = resolve_keys([key], table, lambda keys: [bool(read(one, 1)["versions"]) for one in keys])
+            [reading] = resolve_keys([key], table, lambda keys: [bool(read(one, 1)["versions"]) for one in keys]).keys
         except UnknownKey:
             reading = parse_key(key)
         result = read(reading, count)

@@ -208,9 +208,10 @@ def _restore_into_server(
             encoded = set(map(primary_key_bytes, missing))
             return [primary_key_bytes(key) not in encoded for key in keys]
 
+        resolved = resolve_keys(typed_keys, "the table at the recovery target", existed)
         if typed_keys:
-            request = {**request, "keys": resolve_keys(typed_keys, "the table at the recovery target", existed)}
-        row = client.run_job("restores", request, "restore", quiet=output.quiet)
+            request = {**request, "keys": resolved.keys}
+        row = resolved.added_to(client.run_job("restores", request, "restore", quiet=output.quiet))
     output.notice(*notices)
     output.warn(*row.get("warnings", ()))
     if request["dry_run"]:

@@ -88,7 +88,7 @@ def restore_into_remote(
         if not tables:
             raise ToolFailed("There were no tables at that time.")
         resolved = resolve_keys(typed_keys, "the table at the recovery target", partial(_existed, tables[0]))
-        keys = list(map(primary_key_bytes, resolved)) or None
+        keys = list(map(primary_key_bytes, resolved.keys)) or None
         affixes = Affixes(*(request.get(name, "") for name in Affixes._fields))
         names = rename_tables([table.name for table in tables], request["as"], affixes)
         # A replica's source is being repaired, and keeps its own definitions. Any other whole server is being moved.
@@ -100,7 +100,7 @@ def restore_into_remote(
         with closing(RemoteRestore(destination, list(zip(tables, names, strict=True)), keys)) as writer:
             with output.progress_bar("comparing") as bar:
                 plans = writer.survey(bar, with_functions=is_move and request["replace"])
-            _write(output, writer, plans, remote.url, request, commands)
+            _write(output, writer, plans, remote.url, request, commands, resolved.omissions)
 
 
 def _existed(table: TableAtTarget, keys: Sequence[Any]) -> list[bool]:
@@ -222,8 +222,10 @@ def _write(
     url: str,
     request: Row,
     commands: list[str] | None,
+    ambiguous_keys: Sequence[str] = (),
 ) -> NoReturn:
     omissions = [text for plan in plans for text in describe_missing_keys(str(plan.name), len(plan.not_there))]
+    omissions += ambiguous_keys
     document = {
         "into": url,
         **outcome_fields(omissions, is_preview=True),

@@ -3,9 +3,9 @@
 import json
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.admin_client import AdminClient, Row
 from rewinddb.cli.output import parse_key
 from rewinddb.model.errors import ReqlError, ToolFailed
 from rewinddb.model.keys import primary_key_bytes
@@ -21,13 +21,28 @@ class UnknownKey(ToolFailed):
     """Neither reading of a typed key has versions."""
 
 
-def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> list[Any]:
-    """Returns the reading of each argument that has versions in `subject`. Raises ToolFailed if both or neither do.
+class ResolvedKeys(NamedTuple):
+    """The keys to act on, as values and as they were typed, and an omission for each ambiguous argument."""
 
-    A string has only one reading. It is not looked up, since the server reports a key without versions.
+    keys: list[Any]
+    typed: list[str]
+    omissions: list[str]
+
+    def added_to(self, row: Row) -> Row:
+        """Returns the row of a job that lists the omissions too."""
+        return {**row, "incomplete": [*row.get("incomplete", ()), *self.omissions]} if self.omissions else row
+
+
+def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> ResolvedKeys:
+    """Gives each argument the reading that has versions in `subject`. Raises ToolFailed if none has exactly one.
+
+    One bad key never stops the others. A key without versions is passed on, since the job reports it. For the same
+    reason a string, which has only one reading, is not looked up.
     """
     keys = [key if _is_key(key := parse_key(text)) else text for text in typed]
     doubtful = [at for at, key in enumerate(keys) if not isinstance(key, str) and _is_key(typed[at])]
+    ambiguous: dict[int, ToolFailed] = {}
+    unknown: list[ToolFailed] = []
     for first in range(0, len(doubtful), KEYS_PER_LOOKUP):
         positions = doubtful[first : first + KEYS_PER_LOOKUP]
         known = are_known([reading for at in positions for reading in (keys[at], typed[at])])
@@ -35,16 +50,19 @@ def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> lis
             text, quoted = typed[at], json.dumps(typed[at])
             if as_json and as_string:
                 other = f"{text}.0" if keys[at].__class__ is int else f"{text} "  # the same value, in another text
-                raise ToolFailed(
+                ambiguous[at] = ToolFailed(
                     f"The key {text} is ambiguous, because both {text} and {quoted} have versions in {subject}.",
                     f"Write {shlex.quote(quoted)} for the string, or {shlex.quote(other)} for the other.",
                 )
-            if not as_json and not as_string:
-                raise UnknownKey(
-                    f"There is no version of the key {text} or {quoted} in {subject}.", "Check the key and the table."
-                )
-            keys[at] = text if as_string else keys[at]
-    return keys
+            elif as_string:
+                keys[at] = text
+            elif not as_json:
+                message = f"There is no version of the key {text} or {quoted} in {subject}."
+                unknown.append(UnknownKey(message, "Check the key and the table."))
+    if typed and len(problems := [*ambiguous.values(), *unknown]) == len(typed):
+        raise problems[0]
+    kept = [at for at in range(len(typed)) if at not in ambiguous]
+    return ResolvedKeys([keys[at] for at in kept], [typed[at] for at in kept], list(map(str, ambiguous.values())))
 
 
 def have_versions(client: AdminClient, table: TableName, keys: Sequence[Any]) -> list[bool]:

@@ -121,8 +121,9 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             where=flags["where"],
             tags=flags["tags"],
         ).as_fields()
+        resolved = resolve_keys(keys, "the selected writes", partial(_were_written, client, request))
         if keys:
-            request["keys"] = resolve_keys(keys, "the selected writes", partial(_were_written, client, request))
+            request["keys"] = resolved.keys
         with nullcontext() if file is None else _replacing(file) as handle:
             row = client.run_job(
                 "undos",
@@ -142,9 +143,9 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         if exported is not None:
             lines += ["", f"{plural(exported, 'conflict', grouped=True)} written to {file}."]
         if row["dry_run"] and row["taken_back"]:
-            row["command"] = same_server("undo", *_previewed_arguments(row, keys, file))
+            row["command"] = same_server("undo", *_previewed_arguments(row, resolved.typed, file))
             lines += ["", f"To carry this out: {row['command']}"]
-        output.done(lines, row)
+        output.done(lines, resolved.added_to(row))
 
 
 def _were_written(client: AdminClient, request: Row, keys: Sequence[Any]) -> list[bool]:
@@ -153,7 +154,7 @@ def _were_written(client: AdminClient, request: Row, keys: Sequence[Any]) -> lis
     return [at not in found.get("not_written", ()) for at in range(len(keys))]
 
 
-def _previewed_arguments(row: Row, keys: tuple[str, ...], file: Path | None) -> Iterator[object]:
+def _previewed_arguments(row: Row, keys: Sequence[str], file: Path | None) -> Iterator[object]:
     """Yields the arguments that select what a preview did. Its row has the times as the server resolved them."""
     values = {**row, "by": row["user"], "keys": list(keys), "file": file, "dry_run": None}
     values["tags"] = [f"{name}={value}" for name, value in row.get("tags", {}).items()]

@@ -1,6 +1,7 @@
 """Formats counts, sizes, durations and times for messages, and parses durations."""
 
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Final
 
@@ -51,3 +52,9 @@ def parse_duration_ms(text: str) -> int | None:
 def format_time(time_ms: float) -> str:
     """Formats a Unix time as ISO 8601 in UTC, with milliseconds."""
     return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def format_positions(positions: Sequence[int], most: int = 10) -> str:
+    """Names items of a request by their positions, counting from 1, where a job's row must not hold their values."""
+    shown = ", ".join(str(at + 1) for at in positions[:most])
+    return f"number {shown}{', ...' if len(positions) > most else ''} of the request"

@@ -133,6 +133,20 @@ def test_unknown_ambiguous_or_empty_condition_changes_nothing(conn, kind):
     assert state(conn) == now
 
 
+def test_unknown_or_ambiguous_key_does_not_stop_the_others(conn, command):
+    fill(conn)
+    TENANTS.insert({"id": "8"}).run(conn)
+    target = moment(conn)
+    for repair in (("restore", "--to", target, "--replace"), ("undo", "--by", "admin", "--since", target)):
+        for key, why in (("9", "spelling"), ("8", "ambiguous")):
+            TENANTS.update({"plan": "free"}).run(conn)
+            assert why in command(*repair, "--table", "test.tenants", "--key", key, "--key", "7", expect=1).stderr
+            assert [TENANTS.get(one)["plan"].run(conn) for one in (7, 8)] == ["pro", "free"]
+    report = command("erase", "test.tenants", "8", "9", "7", expect=1)
+    assert "Key 9: no versions" in report.stdout and "key 8 is ambiguous" in report.stderr
+    assert set(TENANTS["id"].run(conn)) == {8, "8"}
+
+
 def test_restore_obeys_constraints_and_names_a_dropped_table(conn):
     fill(conn)
     TASKS.index_create("mail", unique=True).run(conn)

@@ -10,9 +10,8 @@ from rewinddb.backup.service.erasure.related_tables import Coverage, Relation, T
 from rewinddb.backup.service.erasure.request import ErasedTable, ErasureJob
 from rewinddb.model.documents import replace
 from rewinddb.model.erasure import ErasureList
-from rewinddb.model.formatting import plural
+from rewinddb.model.formatting import format_positions, plural
 
-SHOWN_POSITIONS: Final = 10
 REASONS: Final = {
     Relation.COPY: "is a copy of {}",
     Relation.SOURCE: "is where rows of {} came from",
@@ -143,11 +142,8 @@ def joined_reports(job: ErasureJob, reports: Sequence[ErasureJob]) -> ErasureJob
 
 
 def _describe_unknown(job: ErasureJob, positions: Sequence[int]) -> Iterator[str]:
-    """The row must not hold keys, so this names their positions, counting from 1."""
     if positions:
-        shown = ", ".join(str(at + 1) for at in positions[:SHOWN_POSITIONS])
-        more = ", ..." if len(positions) > SHOWN_POSITIONS else ""
         yield (
-            f"{job.table} has no version of {plural(len(positions), 'key')} in the available history (number "
-            f"{shown}{more} of the request). Check the spelling and the type, and erase again."
+            f"{job.table} has no version of {plural(len(positions), 'key')} in the available history "
+            f"({format_positions(positions)}). Check the spelling and the type, and erase again."
         )

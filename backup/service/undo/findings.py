@@ -14,7 +14,7 @@ from rewinddb.backup.service.undo.unselected import unselected_warnings
 from rewinddb.backup.service.undo.writing import current_table, current_tables
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
-from rewinddb.model.formatting import plural
+from rewinddb.model.formatting import format_positions, plural
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_conditions import describe_uncovered
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
@@ -37,8 +37,7 @@ def with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_s
         taken_back=found.queries,
         more_queries=found.more_queries,
         table_ids=sorted(found.tables),
-        not_written=[at for at, key in enumerate(row.keys) if primary_key_bytes(key) not in found.written_keys]
-        or UNSET,
+        not_written=_not_written(row, found) or UNSET,
         uncovered=(found.checked.uncovered if found.checked else None) or UNSET,
         writes_before=found.before,
         writes_after=found.after,
@@ -48,7 +47,16 @@ def with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_s
     )
 
 
+def _not_written(row: UndoJob, found: TargetsFound) -> list[int]:
+    return [at for at, key in enumerate(row.keys) if primary_key_bytes(key) not in found.written_keys]
+
+
 def _omissions(row: UndoJob, found: TargetsFound, unknown_origin: int, history_start: str) -> Iterator[str]:
+    if positions := _not_written(row, found):
+        yield (
+            f"The selected queries did not write to {plural(len(positions), 'key')} ({format_positions(positions)}). "
+            "Check the spelling and the type."
+        )
     for name in found.unreachable:
         yield (
             f"Query {name} began before the available log, so its earlier writes cannot be reverted. {history_start} "
