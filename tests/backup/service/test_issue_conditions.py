@@ -1,5 +1,6 @@
 """The conditions of each backup issue. `test_issues` covers them on a whole server."""
 
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -35,7 +36,13 @@ class Server(ScriptedServer):
             log_limit=lambda: 20,
         )
         return BackupIssues(
-            self.documents, archiver, self.inventory, max_gap_s=60, max_age_s=max_age_s, access_errors=lambda _: {}
+            self.documents,
+            archiver,
+            self.inventory,
+            data_dir=Path(),
+            max_gap_s=60,
+            max_age_s=max_age_s,
+            access_errors=lambda _: {},
         ).issues()
 
     def kinds(self, **arguments):
