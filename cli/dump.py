@@ -6,6 +6,7 @@ summaries to standard output unless the archive goes there.
 Exit codes: 0 on success; 1 on failure; 2 for a usage error, or if the rows were restored but something else was not.
 """
 
+import sys
 from collections.abc import Sequence
 from dataclasses import asdict
 from pathlib import Path
@@ -126,8 +127,8 @@ def restore(
 
     output = Output(flags)
     path = None if file[0] == "-" else Path(file[0])
-    has_directories = len(file) > 1 or (path is not None and is_dir(path))
     with output.errors(name_options=False):
+        has_directories = len(file) > 1 or (path is not None and is_dir(path))
         for given in filter(is_rethinkdb_file, map(Path, file)):
             command = same_server("restore", given.absolute().parent, "--salvage")
             raise BadSetting(
@@ -267,10 +268,12 @@ def import_(
     **flags: Any,
 ) -> None:
     """Load a directory written by `export`, or one file into one table."""
+    from rewinddb.cli.encoding_prompt import ask_for_reading
     from rewinddb.dump.formats.text_decoder import parse_encoding
     from rewinddb.dump.imports import ImportOptions, import_files
 
     output = Output(flags)
+    can_ask = sys.stdin.isatty() and sys.stderr.isatty()
     table = tables[-1] if tables and directory is None else None
     if directory is not None:
         selected += tables
@@ -306,6 +309,7 @@ def import_(
             rows_in=rows_in,
             as_strings=as_strings,
             has_header=not no_header,
+            choose_reading=ask_for_reading if can_ask and not output.as_json else None,
             show_progress=not output.quiet,
             **loading,
         )

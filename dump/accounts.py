@@ -1,8 +1,9 @@
 """Restores the users and permissions of a dump, without giving anybody access that the server refuses today.
 
 A dump holds passwords as RewindDB stores them, as SCRAM stored and server keys, which cannot be used to log in. They
-are as old as the dump, so they are loaded only into a server that has no accounts of its own. A user who had a password
-never ends up without one: if the credentials cannot be restored, the user gets a random one.
+are as old as the dump, so they are loaded only into a server that has no user but `admin`, and `admin` keeps a
+password that it has. A user who had a password never ends up without one: if the credentials cannot be restored,
+the user gets a random one.
 """
 
 import secrets
@@ -13,7 +14,7 @@ from rewinddb.dump.driver_client import DriverSession, r, table_configs
 from rewinddb.dump.formats.archive_format import DumpManifest
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import plural
-from rewinddb.model.selection import SYSTEM_DATABASE, Renames, TableName
+from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Renames, TableName
 
 _ADMIN = "admin"
 
@@ -35,8 +36,15 @@ def restore_accounts(
     except ToolFailed as error:
         warn(f"Users and permissions were not restored: {error}")
         return 0
-    if any(user["id"] != _ADMIN or user.get("password") is not False for user in existing):
-        notify("NOTE: the archive's users and passwords were not loaded, because this server has its own.")
+    keeps_password = any(user["id"] == _ADMIN and user.get("password") is not False for user in existing)
+    if keeps_password and not users:
+        notify(f"NOTE: `{_ADMIN}` keeps the password that it has on this server.")
+        return 0
+    if any(user["id"] != _ADMIN for user in existing):
+        warn(
+            "The archive's users, passwords and permissions were not loaded, because this server has users of its own. "
+            "To restore only the tables, add --no-users."
+        )
         return 0
     written = set()
     for name, user in users.items():
@@ -50,7 +58,9 @@ def restore_accounts(
     for row in rows:
         _grant(session, row, renames, present, notify, warn)
     loaded = f"NOTE: the archive's accounts were loaded: {plural(len(written), 'user')}"
-    if admin.get("password") and (problem := _write_credentials(session, _ADMIN, admin)):  # last: it ends our login
+    if keeps_password:
+        loaded += f". `{_ADMIN}` keeps the password that it has on this server"
+    elif admin.get("password") and (problem := _write_credentials(session, _ADMIN, admin)):  # last: it ends our login
         warn(f"{problem}, so `{_ADMIN}` has none. Set one.")
     elif admin.get("password"):
         loaded += f", and the password of `{_ADMIN}`, which clients need from now on"
@@ -101,23 +111,30 @@ def _grant(
 ) -> None:
     """Applies one row of `permissions`, at global, database or table scope.
 
-    Servers keep grants on databases that were dropped, so a missing scope is not a failure.
+    RethinkDB keeps grants on what was dropped, so a missing scope is not a failure. An archive omits empty databases,
+    which are created for their grants.
     """
     user, permissions = row["user"], row.get("permissions")
     database, table = row.get("database"), row.get("table")
     if not isinstance(permissions, dict):
+        warn(f"Some permissions of `{user}` were not restored: the archive's entry is malformed.")
         return
     scope: Any = r
-    where = "everything"
+    where, empty_database = "everything", None
     if isinstance(database, str):
         name = TableName(database, table) if isinstance(table, str) else TableName(renames.database(database))
         name = renames.table(name) if name.table is not None else name
         scope = r.db(name.database) if name.table is None else r.db(name.database).table(name.table)
         where = str(name)
-        if name not in present and name.database != SYSTEM_DATABASE:
+        if name not in present and name.table is None and database != DELETED_DATABASE:
+            empty_database = name.database
+        elif name not in present and name.database != SYSTEM_DATABASE:
             notify(f"NOTE: the permissions of `{user}` on {where} were left out: the archive does not hold it.")
             return
     try:
+        if empty_database is not None:
+            missing = r.expr([empty_database]).set_difference(r.db_list())
+            session.run(f"create db: {empty_database}", missing.for_each(lambda name: r.db_create(name)))
         session.run(f"permissions of {user}", scope.grant(user, permissions))
     except ToolFailed as error:
         warn(f"The permissions of `{user}` on {where} were not restored: {error}")

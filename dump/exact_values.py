@@ -1,11 +1,13 @@
 """Makes sure that an import stores what its file means, although ReQL has only one kind of number and no schema."""
 
 import json
+from base64 import b64decode
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from decimal import Decimal
-from math import isfinite
+from math import floor, isfinite
 from typing import Any, Final
+from uuid import UUID
 
 import msgspec
 
@@ -15,12 +17,16 @@ from rewinddb.model.selection import TableName
 
 MAX_EXACT_INTEGER: Final = 1 << 53
 STRINGS_FLAG: Final = "--big-numbers-as-strings"
+_FIELDS_HINT: Final = "Correct it, or leave the field out with --fields."
 SAMPLE_ROWS: Final = 100
 STRING: Final = "STRING"
 # Digits become "0", and what can precede an integer ":". So `[-12` is "::00", unlike the digits of `0.12` or "a12".
 _NUMBER_CLASSES: Final = bytes.maketrans(b"123456789[,- \t\r\n", b"000000000:::::::")
 _LONG_NUMBER: Final = b":" + b"0" * len(str(MAX_EXACT_INTEGER))
-_MONGODB_MARKS: Final = (b'"$oid"', b'"$date"', b'"$number')
+_MONGODB_MARKS: Final = (b'"$oid"', b'"$date"', b'"$number', b'"$binary"', b'"$uuid"')
+_MONGODB_WRAPPERS: Final = ("$oid", "$date", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal", "$uuid")
+_UUID_SUBTYPES: Final = ("04", "4")  # the legacy subtype 3 has no fixed byte order
+_EPOCH_RANGE_S: Final = range(-62_135_596_800, 253_402_300_800)  # the years 1 to 9999
 _TYPE_NAMES: Final = {str: STRING, int: "NUMBER", float: "NUMBER", bool: "BOOL", list: "ARRAY", type(None): "NULL"}
 
 Path = tuple[str | int, ...]
@@ -145,7 +151,7 @@ class JsonValues:
         raise _Inexact(path, str(value), f"A number has 53 bits. Add {STRINGS_FLAG} to store it as a string.")
 
     def _from_mongodb(self, kind: str, value: Any, path: Path) -> Iterator[Any]:
-        """Yields the meaning of `{kind: value}` in MongoDB's extended JSON, if it is one of its forms."""
+        """Yields the meaning of `{kind: value}` in MongoDB's extended JSON, unless it stays an object."""
         try:
             match kind, value:
                 case "$oid", str():
@@ -158,15 +164,38 @@ class JsonValues:
                     if not is_exact and not self._as_strings:
                         raise _Inexact(path, value, f"Add {STRINGS_FLAG} to store it as a string.")
                     yield number if is_exact else value
-                case ("$date", {"$numberLong": str(milliseconds)}) | ("$date", int(milliseconds)):
-                    yield _time(int(milliseconds) / 1000)
-                case "$date", str() if (moment := datetime.fromisoformat(value)).tzinfo is not None:
-                    yield _time(moment.timestamp())
+                case "$date", _:
+                    yield _time(value, path)
+                case "$uuid", str():
+                    yield str(UUID(value))
+                case "$binary", {"base64": str(encoded), "subType": subtype} if subtype in _UUID_SUBTYPES:
+                    yield str(UUID(bytes=b64decode(encoded, validate=True)))
+                case _ if kind in _MONGODB_WRAPPERS:
+                    raise ValueError(kind)
         except (ValueError, ArithmeticError) as error:
-            raise _Inexact(path, str(value), f"It is not a valid {kind} of MongoDB.") from error
+            raise _Inexact(path, _text(value), f"It is not a valid {kind} of MongoDB. {_FIELDS_HINT}") from error
 
 
-def _time(seconds: float) -> dict[str, Any]:
+def _text(value: Any) -> str:
+    return value if isinstance(value, str) else json.dumps(value, separators=(",", ":"))
+
+
+def _time(date: Any, path: Path) -> dict[str, Any]:
+    """Converts the value of a `$date`. Raises ValueError if it has none of MongoDB's forms."""
+    match date:
+        case {"$numberLong": str(milliseconds)} | int(milliseconds) if not isinstance(date, bool):
+            seconds, text = int(milliseconds) / 1000, str(milliseconds)
+        case str():
+            moment = datetime.fromisoformat(date)
+            if moment.tzinfo is None:
+                raise _Inexact(
+                    path, date, f"A $date needs a time and a zone, as in 2024-05-31T12:00:00Z. {_FIELDS_HINT}"
+                )
+            seconds, text = moment.timestamp(), date
+        case _:
+            raise ValueError(date)
+    if floor(seconds) not in _EPOCH_RANGE_S:
+        raise _Inexact(path, text, f"Drivers read only a $date from the year 1 to 9999. {_FIELDS_HINT}")
     return {"$reql_type$": "TIME", "epoch_time": seconds, "timezone": "+00:00"}
 
 

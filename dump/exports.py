@@ -17,7 +17,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
-import orjson
+import msgspec
 
 from rewinddb.dump.driver_client import ConnectionParams, DriverSession, PermissionDenied, r
 from rewinddb.dump.dump import DumpSummary, remove_line_breaks
@@ -216,7 +216,7 @@ def _encode_csv(
 
 
 def _cell(value: Any, text: Callable[[str], str]) -> str:
-    return text(value) if isinstance(value, str) else orjson.dumps(value).decode("utf-8")
+    return text(value) if isinstance(value, str) else msgspec.json.encode(value).decode()  # orjson stops at 255 levels
 
 
 def _escape_formula(value: str) -> str:

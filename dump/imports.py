@@ -5,10 +5,9 @@ A file's name determines its format. Unrecognized files cause a warning and are 
 
 import shlex
 import time
-from collections import deque
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, nullcontext, suppress
+from dataclasses import dataclass, replace
 from functools import cache
 from itertools import chain
 from pathlib import Path
@@ -18,16 +17,18 @@ from typing import IO, Any, cast
 import msgspec
 
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
-from rewinddb.dump.driver_client import DriverSession, server_version
-from rewinddb.dump.exact_values import JsonValues, stored_types
+from rewinddb.dump.driver_client import DriverSession, r, server_version, table_configs
+from rewinddb.dump.exact_values import SAMPLE_ROWS, JsonValues, stored_types
 from rewinddb.dump.formats.archive_format import CONTENTS, MANIFEST, MAX_MANIFEST_BYTES, TableInfo, parse_manifest
 from rewinddb.dump.formats.codec import CountingReader, open_decompressed
 from rewinddb.dump.formats.csv_quoting import Quoting
 from rewinddb.dump.formats.csv_rows import csv_rows
 from rewinddb.dump.formats.json_splitter import JsonRowSplitter
-from rewinddb.dump.formats.text_decoder import TextDecoder
+from rewinddb.dump.formats.text_decoder import ChooseReading, TextDecoder
+from rewinddb.dump.formats.text_encodings import Reading
 from rewinddb.dump.formats.wrapped_rows import reject_possible_container, rows_at, unwrap_rows
-from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, LoadedTable, LoadOptions, RowLoader
+from rewinddb.dump.load_check import KEY_HINT, buffered_pipe, check_rows
+from rewinddb.dump.loader import BATCH_ROWS, DuplicateKey, InvalidKey, LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.projection import Projection, decode_row
 from rewinddb.dump.restore_archive import LoadContext, RestoreSummary
@@ -50,6 +51,7 @@ class ImportOptions(LoadOptions):
         has_header: whether the csv has a header line.
         rows_in: for json that is one object, the path of the rows in it; None to detect it.
         as_strings: see `JsonValues`.
+        choose_reading: asks the user about an ambiguous encoding; None to refuse the file.
     """
 
     directory: Path | None = None
@@ -65,16 +67,37 @@ class ImportOptions(LoadOptions):
     quoting: Quoting | None = None
     rows_in: str | None = None
     as_strings: bool = False
+    choose_reading: ChooseReading | None = None
+
+
+class _Choices:
+    """Asks once for the encoding of each ambiguous file, however often it is read. `bar` is hidden meanwhile."""
+
+    def __init__(self, ask: ChooseReading | None) -> None:
+        self.bar: ProgressBar | None = None
+        self._ask = ask
+        self._chosen: dict[str, Reading | None] = {}
+
+    def choose(self, name: str, readings: Sequence[Reading]) -> Reading | None:
+        if self._ask is not None and name not in self._chosen:
+            with nullcontext() if self.bar is None else self.bar.hidden():
+                self._chosen[name] = self._ask(name, readings)
+        return self._chosen.get(name)
 
 
 def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Callable[[str], None]) -> RestoreSummary:
     """Runs the import. `warn` receives what was skipped, `notify` notices. Raises RewindError."""
     started_s = time.monotonic()
-    with closing(DriverSession(options.target)) as session:
+    with closing(DriverSession(options.target)) as session, ExitStack() as copies:
         _, version = server_version(session)
         files = _find_files(options, warn)
         if options.directory is not None:
-            _check_unpacked_dump(options.directory, options.selection, files, warn, notify)
+            _check_unpacked_dump(options.directory, options.selection, files, warn)
+        is_checked = options.force and not table_configs(session).keys().isdisjoint(file.table for file in files)
+        if is_checked:
+            files = [file if file.is_rereadable else _buffered(file, copies) for file in files]
+        choices = _Choices(options.choose_reading)
+        options = replace(options, choose_reading=choices.choose)
         note = cache(lambda text: notify(f"NOTE: {text}"))  # deduplicated: the start of a file is read twice
         plans = [_plan_file(options, file, note) for file in files]
         if options.with_indexes:
@@ -86,14 +109,23 @@ def import_files(options: ImportOptions, warn: Callable[[str], None], notify: Ca
             ProgressBar("import", total, options.show_progress) as bar,
             drop_on_failure(options.target, created, options.keep_partial, warn),
         ):
+            choices.bar = bar
             tables = prepare_tables(session, plans, version, created, force=options.force, create=options.create)
-            types = {file.table: _check_file(options, session, file, tables[file.table], note) for file in files}
-            _load(options, files, tables, types, bar, note)
+            types = {file.table: _stored_types(session, file, tables[file.table]) for file in files}
+            for file in files if is_checked else ():
+                _check_file(options, session, file, tables[file.table], types[file.table], note)
+            _load(options, files, tables, types if options.keep_partial or not is_checked else {}, bar, note)
             context = LoadContext(session, version, bar, created, notify, warn)
             summary = context.finish(options, plans, reports_merges=False)
     report_replaced_rows(tables.values(), notify)
     summary.seconds = time.monotonic() - started_s
     return summary
+
+
+def _buffered(file: TableFile, copies: ExitStack) -> TableFile:
+    with file.open() as pipe:
+        copy = buffered_pipe(pipe, str(file.path), None, "TMPDIR must have room for it.")
+        return replace(file, copy=copies.enter_context(copy))
 
 
 def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[TableFile]:
@@ -133,11 +165,7 @@ def _find_files(options: ImportOptions, warn: Callable[[str], None]) -> list[Tab
 
 
 def _check_unpacked_dump(
-    directory: Path,
-    selection: Selection,
-    files: list[TableFile],
-    warn: Callable[[str], None],
-    notify: Callable[[str], None],
+    directory: Path, selection: Selection, files: list[TableFile], warn: Callable[[str], None]
 ) -> None:
     """If the directory is an unpacked dump, reports the parts of it that are not imported. Its rows may be edited."""
     try:
@@ -154,14 +182,17 @@ def _check_unpacked_dump(
         if selection.holds(database, table):
             warn(f"Not imported: {name}, which the dump had, but {directory} does not.")
     if selection.is_everything and any(user.get("id") != "admin" for user in manifest.users or ()):
-        notify("NOTE: an import loads only tables. `rewinddb restore` also loads the dump's users and permissions.")
+        warn(
+            "Not imported: the dump's users and permissions, which `rewinddb restore` loads. "
+            "To import only tables, select their databases with --table."
+        )
 
 
 def _plan_file(options: ImportOptions, file: TableFile, note: Callable[[str], None]) -> TableLoadPlan:
     """Plans a file's import from its first rows. Raises UnfitArchive if they show a mistake in the options."""
     info = file.info or TableInfo()
     rows = []
-    if is_file(file.path):  # a pipe can be read only once
+    if file.is_rereadable:
         batches = (batch for batch in read_rows(options, file, _projection(options), lambda size: None, note) if batch)
         rows = next(batches, [])
         if len(rows) == 1:  # the only row, or just the first line
@@ -191,20 +222,51 @@ def _normalize_field(field: str) -> str:
     return field.strip().lstrip("_").lower()
 
 
-def _check_file(
-    options: ImportOptions, session: DriverSession, file: TableFile, table: LoadedTable, note: Callable[[str], None]
-) -> dict[str, str]:
-    """Reads a file for an existing table to its end, since that is not dropped after an error.
-
-    Returns the types that are still to be checked.
-    """
+def _stored_types(session: DriverSession, file: TableFile, table: LoadedTable) -> dict[str, str]:
     if table.is_new:
         return {}
-    types = stored_types(session, table.name, table.primary_key, of_all_fields=file.file_format in ("csv", "tsv"))
-    if options.keep_partial or not is_file(file.path):
-        return types
-    deque(read_rows(options, file, None, lambda size: None, note, types), maxlen=0)
-    return {}
+    return stored_types(session, table.name, table.primary_key, of_all_fields=file.file_format in ("csv", "tsv"))
+
+
+def _check_file(
+    options: ImportOptions,
+    session: DriverSession,
+    file: TableFile,
+    table: LoadedTable,
+    types: Mapping[str, str],
+    note: Callable[[str], None],
+) -> None:
+    """Reads a file to its end without writing, as `load_check` describes. Raises RewindError."""
+    fields, rows = _projection(options), 0
+    with suppress(UnfitArchive) if options.keep_partial else nullcontext():  # the load reports it, after the good rows
+        for batch in read_rows(options, file, fields, lambda size: None, note, types):
+            if not rows and not table.is_new:
+                _check_key_is_named(session, file, table, batch)
+            rows += len(batch)
+            check_rows(file.path.name, table.primary_key, batch)
+    _check_fields_matched(file, fields, rows)
+
+
+def _check_key_is_named(session: DriverSession, file: TableFile, table: LoadedTable, rows: list[bytes]) -> None:
+    """Raises ToolFailed if the rows have `ID` for the key `id`, unless the table already keeps such a field."""
+    key = table.primary_key
+    if (likely := _likely_key(list(map(decode_row, rows)), key)) is None:
+        return
+    sample = r.db(table.name.database).table(table.name.table).limit(SAMPLE_ROWS)
+    if session.run(f"sample {table.name}", sample.has_fields(likely).is_empty()):
+        raise ToolFailed(
+            f"{file.path.name} has {likely!r}, but the primary key of {table.name} is {key!r}, so each row would be "
+            "added under a new key.",
+            f"Rename that field to {key!r} (in a CSV file, with --custom-header), or leave it out with --fields.",
+        )
+
+
+def _check_fields_matched(file: TableFile, fields: Projection | None, rows: int) -> None:
+    if fields is not None and fields.missing and rows:
+        raise ToolFailed(
+            f"No row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.",
+            "Correct --fields. Names are case-sensitive.",
+        )
 
 
 def _load(
@@ -215,11 +277,13 @@ def _load(
     bar: ProgressBar,
     note: Callable[[str], None],
 ) -> None:
+    """`types` are those that are still to be checked."""
     loader = RowLoader(options, bar, "import")
     try:
         for file in files:
             fields, table = _projection(options), tables[file.table]
-            for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note, types[file.table]):
+            unchecked = types.get(file.table, {})
+            for batch in read_rows(options, file, fields, lambda size: bar.add(parts=size), note, unchecked):
                 key = table.primary_key
                 if not table.rows_read and (likely := _likely_key(list(map(decode_row, batch)), key)) is not None:
                     note(
@@ -227,8 +291,7 @@ def _load(
                         f"the key, import into a new table with --pkey {shlex.quote(likely)}."
                     )
                 loader.put(table, batch)
-            if fields is not None and fields.missing and table.rows_read:
-                note(f"no row of {file.path.name} has the field {', '.join(map(repr, fields.missing))}.")
+            _check_fields_matched(file, fields, table.rows_read)
         loader.finish()
     except BaseException as error:
         loader.stop(keep=options.keep_partial and isinstance(error, UnfitArchive))
@@ -237,6 +300,8 @@ def _load(
                 "If another field identifies the rows, import into a new table with --pkey FIELD. If none does, "
                 "name a field that the rows lack: each then gets a generated key."
             )
+        elif isinstance(error, InvalidKey) and options.file is not None:
+            error.hint = KEY_HINT
         raise
 
 
@@ -258,9 +323,9 @@ def read_rows(
     """
     name = str(file.path) if options.file is None else file.path.name
     try:
-        with file.path.open("rb") as raw:
+        with file.open() as raw:
             unpacked = open_decompressed(cast(IO[bytes], CountingReader(raw, on_read)), name, is_archive=False)
-            text = TextDecoder(unpacked.read, name, options.encoding, note=note)
+            text = TextDecoder(unpacked.read, name, options.encoding, note=note, choose=options.choose_reading)
             if file.file_format in ("csv", "tsv"):
                 batches = csv_rows(
                     text.read,
@@ -273,6 +338,7 @@ def read_rows(
                     is_exported=file.info is not None,
                     types={field: kind for field, kind in types.items() if field in (options.fields or types)},
                     note=note,
+                    on_columns=(fields or Projection(())).match_columns,
                 )
             else:
                 batches = _json_batches(options, file, text.read, name, note, types)

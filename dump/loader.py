@@ -41,6 +41,10 @@ class DuplicateKey(ToolFailed):
     """Two rows have the same primary key."""
 
 
+class InvalidKey(ToolFailed):
+    """A row's primary key is too long, or of a type that cannot be one."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class LoadOptions:
     """Options shared by `restore` and `import`.
@@ -199,7 +203,9 @@ class RowLoader:
         self._bar.add(rows=done)
         if result["errors"]:
             first_error = str(result.get("first_error"))
-            kind = DuplicateKey if first_error.startswith("Duplicate primary key") else ToolFailed
+            kind: type[ToolFailed] = InvalidKey if first_error.startswith("Primary key") else ToolFailed
+            if first_error.startswith("Duplicate primary key"):
+                kind = DuplicateKey
             raise kind(f"Error when importing into table '{table.name}': {first_error}")
         if done != len(rows):
             raise ToolFailed(f"The server accepted {done} of {len(rows)} rows for table '{table.name}'.")

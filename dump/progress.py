@@ -6,7 +6,8 @@ It is shown only on a terminal, and on standard error, so that standard output h
 import sys
 import threading
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from rewinddb.model.escaping import escape_line
@@ -61,10 +62,16 @@ class ProgressBar:
 
     def print_above(self, lines: Iterable[str]) -> None:
         """Prints to standard output, which may be the terminal that shows the bar."""
+        with self.hidden():
+            sys.stdout.writelines(f"{escape_line(line)}\n" for line in lines)
+            sys.stdout.flush()
+
+    @contextmanager
+    def hidden(self) -> Iterator[None]:
+        """Leaves the terminal to the block."""
         if self._progress is not None:
             self._progress.stop()
-        sys.stdout.writelines(f"{escape_line(line)}\n" for line in lines)
-        sys.stdout.flush()
+        yield
         if self._progress is not None:
             self._progress.start()
 

@@ -7,10 +7,10 @@ surrounding spaces only if a row has no such field.
 from collections.abc import Sequence
 from typing import Any
 
+import msgspec
 import orjson
 
 from rewinddb.model.errors import UnfitArchive
-from rewinddb.model.exact_bytes import compact_copy
 
 
 def decode_row(row: bytes) -> dict[str, Any]:
@@ -34,6 +34,11 @@ class Projection:
         """The names that no row had."""
         return [name for name in self._names if name not in self._seen]
 
+    def match_columns(self, columns: Sequence[str]) -> None:
+        """Counts the columns of a CSV file as present, although its rows omit empty values."""
+        for name in self._names:
+            self._match_field(dict.fromkeys(columns), name)
+
     def header_names(self, rows: Sequence[bytes]) -> list[str]:
         """Returns the names as these rows spell them."""
         documents = list(map(decode_row, rows))
@@ -43,7 +48,7 @@ class Projection:
         """Returns the row with only the chosen fields, in its own order."""
         document = decode_row(row)
         found = {self._match_field(document, name) for name in self._names}
-        return compact_copy(orjson.dumps({field: value for field, value in document.items() if field in found}))
+        return msgspec.json.encode({field: value for field, value in document.items() if field in found})
 
     def values(self, row: bytes) -> list[tuple[Any] | None]:
         """Returns each chosen field's value as a 1-tuple, or None if the row lacks it."""

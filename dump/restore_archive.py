@@ -2,21 +2,20 @@
 
 The archive is streamed, not unpacked to disk. In RethinkDB's archives a table's .info may follow its rows. A file is
 then read twice, first for the .info members only. From a pipe, such rows are buffered compressed in memory, and beyond
-SPOOL_BYTES in an unnamed file. Rows for existing tables with unique indexes are also read in advance (`key_exchange`),
-for which a piped archive is copied to such a file.
+SPOOL_BYTES in an unnamed file.
 
-With `--force`, a file's checksums are verified in a pass of their own.
-Whatever can be checked before the server is changed is checked then, and the rest before success is reported.
+With `--force`, the archive is checked in a pass of its own (`load_check`), and rows for existing tables with unique
+indexes are read in advance too (`key_exchange`). Otherwise it is checked while it is loaded.
 """
 
 import hashlib
-import shutil
 import sys
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import IO, cast
 
@@ -25,7 +24,7 @@ import zstandard
 from rewinddb.dump.accounts import restore_accounts
 from rewinddb.dump.cleanup import CreatedObjects, drop_on_failure
 from rewinddb.dump.denials import deny_reading, new_readers, restore_denials
-from rewinddb.dump.driver_client import DriverSession, server_version
+from rewinddb.dump.driver_client import DriverSession, server_version, table_configs
 from rewinddb.dump.formats.archive_format import (
     MAX_INFO_BYTES,
     MAX_MANIFEST_BYTES,
@@ -35,6 +34,7 @@ from rewinddb.dump.formats.archive_format import (
     DumpManifest,
     TableChecksum,
     TableInfo,
+    is_macos_metadata,
     parse_contents,
     parse_info,
     parse_manifest,
@@ -42,10 +42,11 @@ from rewinddb.dump.formats.archive_format import (
 )
 from rewinddb.dump.formats.codec import CountingReader, open_decompressed
 from rewinddb.dump.formats.csv_rows import csv_rows
-from rewinddb.dump.formats.json_splitter import json_rows
+from rewinddb.dump.formats.json_splitter import JsonRowSplitter
 from rewinddb.dump.formats.tar_reader import TarMember, TarReader
 from rewinddb.dump.formats.text_decoder import TextDecoder
 from rewinddb.dump.key_exchange import KeyExchange
+from rewinddb.dump.load_check import buffered_pipe, check_rows
 from rewinddb.dump.loader import LoadedTable, LoadOptions, RowLoader
 from rewinddb.dump.progress import ProgressBar
 from rewinddb.dump.schema import (
@@ -66,6 +67,7 @@ from rewinddb.model.suggestions import did_you_mean
 
 SPOOL_BYTES = 64 << 20
 _READ_BYTES = 1 << 20
+_MAX_UNKNOWN_MEMBERS = 100
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -133,7 +135,7 @@ def restore(options: RestoreOptions, notify: Callable[[str], None], warn: Callab
             created = CreatedObjects()
             with (
                 closing(KeyExchange(session, options)) as exchange,
-                _standard_input(options, is_reread=bool(exchange.tables or options.renames.pending)) as piped,
+                _standard_input(session, options) as piped,
                 drop_on_failure(options.target, created, options.keep_partial, warn),
             ):
                 context = LoadContext(session, version, bar, created, notify, warn)
@@ -162,21 +164,13 @@ def finish_restore(
     return summary
 
 
-@contextmanager
-def _standard_input(options: RestoreOptions, is_reread: bool) -> Iterator[IO[bytes] | None]:
-    """Yields a copy of a piped archive if it must be read more than once, and otherwise None."""
-    if options.file is not None or not is_reread:
-        yield None
-        return
-    with tempfile.TemporaryFile(dir=options.temp_dir) as copy:
-        try:
-            shutil.copyfileobj(sys.stdin.buffer, copy, _READ_BYTES)
-            copy.flush()
-        except OSError as error:
-            raise ToolFailed(
-                f"Cannot buffer standard input: {error.strerror or error}.", "Choose a directory with --temp-dir."
-            ) from error
-        yield copy
+def _standard_input(session: DriverSession, options: RestoreOptions) -> AbstractContextManager[IO[bytes] | None]:
+    """Provides a copy of a piped archive if it must be read more than once, and otherwise None."""
+    if options.file is None and (options.renames.pending or (options.force and table_configs(session))):
+        return buffered_pipe(
+            sys.stdin.buffer, "standard input", options.temp_dir, "Choose a directory with --temp-dir."
+        )
+    return nullcontext()
 
 
 class _ArchiveRestore:
@@ -189,6 +183,9 @@ class _ArchiveRestore:
         self._context = context
         self._exchange = exchange
         self._piped = piped
+        self._is_rereadable = options.file is not None or piped is not None
+        self._unknown_members: set[str] = set()
+        self._lacks_top_directory = False
         self._infos: dict[TableName, TableInfo] = {}
         self._contents: DumpContents | None = None
         self._manifest: DumpManifest | None = None
@@ -205,21 +202,14 @@ class _ArchiveRestore:
                 self._options = replace(self._options, renames=self._options.renames.resolve(self._table_names()))
                 for old, new in self._options.renames.as_texts().items():
                     self._context.notify(f"Restoring {old} as {new}.")
-            if self._options.force and not self._options.keep_partial and (self._options.file or self._piped):
-                self._verify_ahead()
+            if self._is_rereadable and not self._begins_with_contents():
+                self._read_infos()
+            if self._is_rereadable and self._options.force and not self._options.keep_partial:
+                self._check_ahead()
             if self._exchange.tables:
                 self._exchange.plan(self._read_rows_for)
-            if self._options.file is not None and not self._begins_with_contents():
-                self._read_infos()
-            for path, member in self._members():
-                if path.kind == "contents":
-                    self._read_contents(parse_contents(member.read_all(MAX_MANIFEST_BYTES)))
-                elif path.kind == "manifest":
-                    self._manifest = parse_manifest(member.read_all(MAX_MANIFEST_BYTES))
-                elif path.kind == "info":
-                    self._read_info(path, member)
-                else:
-                    self._read_data(path, member)
+            self._plan()
+            self._read_members(self._load_member, bar=True)
             self._load_spooled_tables()
             self._plan()
             self._check_selection()
@@ -231,6 +221,12 @@ class _ArchiveRestore:
     def finish(self) -> RestoreSummary:
         """Verifies the rows, then restores indexes, write hooks and users."""
         self._verify_checksums()
+        for name in sorted(self._unknown_members):
+            self._context.warn(f"Not restored, because its format is unknown: {name}")
+        if self._lacks_top_directory:
+            self._context.notify(
+                "NOTE: the archive has the layout of the Python driver 3, whose dumps turn times into strings."
+            )
         summary = finish_restore(self._options, self._context, list(self._plans.values()), self._manifest)
         summary.is_verified = self._manifest is not None
         return summary
@@ -260,8 +256,10 @@ class _ArchiveRestore:
                 path = parse_member_path(member.name)
                 if path is None:
                     other = other or member.name
+                    self._note_unknown(member.name)
                     continue
-                top = top or path.top
+                top = path.top if top is None else top
+                self._lacks_top_directory = not top
                 if path.top != top:
                     raise UnfitArchive(
                         f"Error: Archive file has an unexpected directory structure ({path.top} vs {top})"
@@ -280,6 +278,14 @@ class _ArchiveRestore:
                 "If it holds another archive, unpack it and restore that one." if other else "",
             )
 
+    def _note_unknown(self, name: str) -> None:
+        """Remembers a member that lies among the tables of a selected database, and may hold rows."""
+        parts = name.removeprefix("./").split("/")
+        if len(parts) != 3 or is_macos_metadata(parts) or len(self._unknown_members) >= _MAX_UNKNOWN_MEMBERS:
+            return
+        if self._options.selection.holds(parts[1], parts[2].partition(".")[0]):
+            self._unknown_members.add(name)
+
     def _table_names(self) -> set[TableName]:
         """Lists the archive's tables, in a pass that ends early if it has a table of contents."""
         names = set()
@@ -291,17 +297,33 @@ class _ArchiveRestore:
                 names.add(path.table)
         return names
 
-    def _verify_ahead(self) -> None:
-        """Reads the archive to its end, since rows that replace those of an existing table stay after an error."""
-        hashes, manifest = {}, None
-        for path, member in self._members(bar=False):
-            if path.kind == "manifest":
-                manifest = parse_manifest(member.read_all(MAX_MANIFEST_BYTES))
-            elif path.kind not in ("contents", "info"):
-                hashes[path.table] = digest = hashlib.sha256()
-                while chunk := member.read(_READ_BYTES):
-                    digest.update(chunk)
-        self._check_manifest(manifest, lambda name, known: name in hashes and hashes[name].hexdigest() == known.sha256)
+    def _read_members(self, read_rows: Callable[[ArchivePath, TarMember], None], *, bar: bool) -> None:
+        for path, member in self._members(bar=bar):
+            if path.kind == "contents":
+                self._read_contents(parse_contents(member.read_all(MAX_MANIFEST_BYTES)))
+            elif path.kind == "manifest":
+                self._manifest = parse_manifest(member.read_all(MAX_MANIFEST_BYTES))
+            elif path.kind == "info":
+                self._read_info(path, member)
+            else:
+                read_rows(path, member)
+
+    def _check_ahead(self) -> None:
+        """Reads and verifies the whole archive without writing, as `load_check` describes."""
+        self._read_members(self._check_member, bar=False)
+        self._check_selection()
+        self._verify_checksums()
+        self._checksums.clear()  # the load verifies its own pass
+
+    def _check_member(self, path: ArchivePath, member: TarMember) -> None:
+        assert path.table is not None
+        key = self._info_of(path.table).primary_key or "id"
+        self._read_table(path, member.read, partial(check_rows, str(path.table), key))
+
+    def _info_of(self, name: TableName) -> TableInfo:
+        if name not in self._infos:
+            raise UnfitArchive(f"The archive has rows of {name}, but no {name}.info.")
+        return self._infos[name]
 
     def _begins_with_contents(self) -> bool:
         first = next(self._members(bar=False), None)  # None if the selection matches none of its tables
@@ -313,7 +335,6 @@ class _ArchiveRestore:
             if path.kind == "info" and path.table is not None:
                 self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
         self._check_selection()
-        self._plan()
 
     def _read_rows_for(self, targets: Collection[TableName]) -> Iterator[tuple[TableName, list[bytes]]]:
         """A `key_exchange.ReadRows`."""
@@ -335,7 +356,8 @@ class _ArchiveRestore:
         text = TextDecoder(read, file, suggest_encoding=False)
         if path.kind == ".csv":
             return csv_rows(text.read, file, is_exported=True)
-        return json_rows(text.read, file, self._options.row_bytes_max)
+        may_be_empty = not path.top  # the Python driver 3 writes a line for each row, and nothing else
+        return JsonRowSplitter(file, self._options.row_bytes_max, may_be_empty=may_be_empty).batches(text.read)
 
     def _read_contents(self, contents: DumpContents) -> None:
         self._contents = contents
@@ -348,30 +370,31 @@ class _ArchiveRestore:
         if path.table not in self._infos:  # else the first pass has read it
             self._infos[path.table] = parse_info(member.read_all(MAX_INFO_BYTES), path.table)
 
-    def _read_data(self, path: ArchivePath, member: TarMember) -> None:
+    def _load_member(self, path: ArchivePath, member: TarMember) -> None:
         assert path.table is not None
-        if path.table not in self._infos:
-            if self._contents is not None or self._options.file is not None:
-                raise UnfitArchive(f"The archive has rows of {path.table}, but no {path.table}.info.")
+        if path.table not in self._infos and self._contents is None and not self._is_rereadable:
             self._spooled_tables[path.table] = (path, _spool(member, self._options.temp_dir))
-            return
-        self._plan()
-        self._load(path, member.read)
+        else:
+            self._load(path, member.read)
 
     def _load_spooled_tables(self) -> None:
-        for name, (path, spool) in self._spooled_tables.items():
-            if name not in self._infos:
-                raise UnfitArchive(f"The archive has rows of {name}, but no {name}.info.")
-            self._plan()
+        for path, spool in self._spooled_tables.values():
             self._load(path, zstandard.ZstdDecompressor().stream_reader(spool).read)
             spool.close()
 
     def _load(self, path: ArchivePath, read: Callable[[int], bytes]) -> None:
-        name = path.table
-        assert name is not None
-        table = self._tables[name]
+        assert path.table is not None
+        self._info_of(path.table)
+        self._plan()
+        table = self._tables[path.table]
+        self._exchange.free_keys(table, lambda text: self._context.notify(f"NOTE: {text}"))
+        self._read_table(path, read, partial(self._loader.put, table))
+
+    def _read_table(self, path: ArchivePath, read: Callable[[int], bytes], take: Callable[[list[bytes]], None]) -> None:
+        """Passes a member's rows to `take`, and records their checksum."""
+        assert path.table is not None
         digest = hashlib.sha256()
-        size = 0
+        rows = size = 0
 
         def counted(limit: int) -> bytes:
             nonlocal size
@@ -380,10 +403,10 @@ class _ArchiveRestore:
             size += len(chunk)
             return chunk
 
-        self._exchange.free_keys(table, lambda text: self._context.notify(f"NOTE: {text}"))
         for batch in self._batches(path, counted):
-            self._loader.put(table, batch)
-        self._checksums[name] = TableChecksum(table.rows_read, size, digest.hexdigest())
+            take(batch)
+            rows += len(batch)
+        self._checksums[path.table] = TableChecksum(rows, size, digest.hexdigest())
 
     # --- creating and checking tables
 
@@ -420,18 +443,13 @@ class _ArchiveRestore:
 
     def _verify_checksums(self) -> None:
         """Raises UnfitArchive if the archive is incomplete or does not match its manifest."""
-        for name in self._plans.keys() - self._checksums.keys():
+        for name in self._infos.keys() - self._checksums.keys():
             raise UnfitArchive(f"The archive describes {name}, but has no rows of it: it is incomplete.")
         if self._contents is not None and self._manifest is None:
             raise UnfitArchive("The archive has no manifest at its end: it is incomplete.")
-        self._check_manifest(self._manifest, lambda name, known: self._checksums.get(name) == known)
-
-    def _check_manifest(
-        self, manifest: DumpManifest | None, matches: Callable[[TableName, TableChecksum], bool]
-    ) -> None:
-        for text, expected in manifest.tables.items() if manifest else ():
+        for text, expected in self._manifest.tables.items() if self._manifest else ():
             name = TableName(*text.split(".", 1))
-            if self._options.selection.holds(name.database, name.table or "") and not matches(name, expected):
+            if self._options.selection.holds(name.database, name.table or "") and self._checksums.get(name) != expected:
                 raise UnfitArchive(
                     f"The rows of {name} do not match the manifest: the archive was changed or damaged after the dump.",
                     "If it was edited on purpose, unpack it, and load the files with `rewinddb import -d DIRECTORY`.",

@@ -9,7 +9,7 @@ import queue
 import re
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
@@ -36,6 +36,7 @@ from rewinddb.model.rethinkdb.surrogates import ChangedRows, replace_surrogates
 from rewinddb.model.selection import DELETED_DATABASE, SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import dumped_fields
 
+VIEW_RENEWAL_S = 60.0  # a tenth of the time after which a server releases an idle view
 _QUEUED_BATCHES = 16
 _ACCOUNTS_HINT = "Run the dump as admin, or select databases with --table to leave out users."
 
@@ -112,9 +113,32 @@ def open_source(
         notify("NOTE: this server has no snapshots, so the tables are not from one point in time.")
     else:
         options["view"] = view
-    with closing(DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)) as source:
+    with (
+        closing(DumpSource(target, version_text, DriverSession(target, options), view, options, log_index)) as source,
+        nullcontext() if view is None else _renewing_view(target, options),
+    ):
         _read_table_metadata(source, selection, version)
         yield source
+
+
+@contextmanager
+def _renewing_view(target: ConnectionParams, options: dict[str, str]) -> Iterator[None]:
+    """Keeps the view in `options` from expiring while the block reads nothing, as when it waits for a slow pipe."""
+    has_ended = threading.Event()
+
+    def renew() -> None:
+        while not has_ended.wait(VIEW_RENEWAL_S):
+            # After a failure the next attempt may succeed. If the view is lost, the block's own reads report that.
+            with closing(DriverSession(target, options)) as session, suppress(ToolFailed):
+                session.run("renew the view", r.db_list())
+
+    thread = threading.Thread(target=renew, name="renew view", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        has_ended.set()
+        thread.join(timeout=5)
 
 
 def _create_view(target: ConnectionParams, options: dict[str, str]) -> tuple[str | None, int]:

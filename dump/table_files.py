@@ -4,8 +4,11 @@ Suffixes are case-insensitive; `orders.csv.gz` is compressed CSV.
 """
 
 import shlex
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
+from typing import IO
 
 from rewinddb.dump.formats.archive_format import (
     CONTENTS,
@@ -18,7 +21,8 @@ from rewinddb.dump.formats.archive_format import (
 from rewinddb.dump.formats.codec import open_decompressed
 from rewinddb.model.errors import ToolFailed, UnfitArchive
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Selection, TableName
-from rewinddb.operating_system.paths import descendants, is_file
+from rewinddb.operating_system.paths import descendants, exists, is_dir, is_file, is_symlink
+from rewinddb.operating_system.publishing import LOST_AND_FOUND
 
 _FORMATS = {
     ".json": "json",
@@ -34,12 +38,29 @@ _COMPRESSED_SUFFIXES = (".gz", ".zst", ".bz2", ".xz")
 
 @dataclass(frozen=True)
 class TableFile:
-    """A file of rows. `file_format` is json, ndjson, csv or tsv; `info` is the .info file next to it, if any."""
+    """A file of rows.
+
+    Attributes:
+        file_format: json, ndjson, csv or tsv.
+        info: the .info file next to it, if any.
+        copy: the content of a pipe that has been buffered.
+    """
 
     path: Path
     file_format: str
     table: TableName
     info: TableInfo | None
+    copy: IO[bytes] | None = None
+
+    @property
+    def is_rereadable(self) -> bool:
+        return self.copy is not None or is_file(self.path)
+
+    def open(self) -> AbstractContextManager[IO[bytes]]:
+        if self.copy is None:
+            return self.path.open("rb")
+        self.copy.seek(0)
+        return nullcontext(self.copy)
 
 
 def describe_file(path: Path, table: TableName, file_format: str | None) -> TableFile:
@@ -62,12 +83,16 @@ def describe_file(path: Path, table: TableName, file_format: str | None) -> Tabl
 def scan_export_directory(directory: Path, selection: Selection) -> tuple[list[TableFile], list[Path]]:
     """Returns the selected and the unrecognized files of an export directory, `<directory>/<db>/<table>.<format>`.
 
-    Raises UnfitArchive if a table has two files or an invalid name.
+    Raises UnfitArchive if a table has two files, none, or an invalid name, and OSError if a part cannot be read.
     """
     files: dict[TableName, TableFile] = {}
     others = []
-    for path in sorted(descendants(directory)):
-        if not is_file(path) or path.suffix == ".info" or is_macos_metadata(path.relative_to(directory).parts):
+    infos = []
+    for path in _files_below(directory, selection):
+        if is_macos_metadata(path.relative_to(directory).parts):
+            continue
+        if path.suffix == ".info":
+            infos.append(path)
             continue
         if path.parent == directory and path.name in (CONTENTS, MANIFEST):
             continue
@@ -84,7 +109,24 @@ def scan_export_directory(directory: Path, selection: Selection) -> tuple[list[T
         if name in files:
             raise UnfitArchive(f"Duplicate db.table found in directory tree: {name}")
         files[name] = TableFile(path, file_format, name, _read_adjacent_info(path.with_name(table), name))
+    for path in infos:
+        name = TableName(path.parent.name, path.stem)
+        if path.parent.parent == directory and selection.holds(name.database, path.stem) and name not in files:
+            raise UnfitArchive(
+                f"{path} describes the table {name}, but no file beside it has its rows.",
+                "Add that file, or select the other tables with --table.",
+            )
     return list(files.values()), others
+
+
+def _files_below(directory: Path, selection: Selection) -> Iterator[Path]:
+    """Yields everything but directories, except in databases that are not selected. Raises OSError."""
+    databases = {name.database for name in selection.names}
+    for entry in sorted(directory.iterdir()):
+        if not is_dir(entry):  # which follows a link
+            yield entry
+        elif entry.name != LOST_AND_FOUND and (not databases or entry.name in databases):
+            yield from (path for path in sorted(descendants(entry)) if is_symlink(path) or not is_dir(path))
 
 
 def _stem_and_format(path: Path) -> tuple[str, str | None]:
@@ -97,7 +139,7 @@ def _stem_and_format(path: Path) -> tuple[str, str | None]:
 
 def _read_adjacent_info(stem: Path, table: TableName) -> TableInfo | None:
     path = stem.with_name(f"{stem.name}.info")
-    if not is_file(path):
+    if not exists(path, follow_symlinks=False):
         return None
     if path.stat().st_size > MAX_INFO_BYTES:
         raise UnfitArchive(f"{path} is larger than {MAX_INFO_BYTES} bytes.")

@@ -221,7 +221,7 @@ class Features:
 
     def _close_snapshots(self) -> None:
         """Closes everything that may serve rows from before an erasure."""
-        self._views.close_all()
+        self._views.close_all("an erasure, in any database, closes all views")
         self.time_travel.evict_all()
         self._inherited_log.discard()
         self._history_log.close_scans()

@@ -54,6 +54,8 @@ def parse_member_path(path: str) -> ArchivePath | None:
         return None
     if any(part in ("", ".", "..") for part in parts):
         raise UnfitArchive(f"The archive has a member with an unsafe path: {path!r}.")
+    if len(parts) == 2 and NAME.fullmatch(parts[0]):  # version 3 of the Python driver writes no top-level directory
+        parts = ["", *parts]
     if len(parts) != 3:
         raise UnfitArchive(
             f"Error: Archive file has an unexpected directory structure: {path!r}.",
@@ -127,6 +129,8 @@ def parse_info(data: bytes, table: TableName) -> TableInfo:
     if primary_key is not None and not isinstance(primary_key, str):
         raise UnfitArchive(f"{table}.info: primary_key is not a string.")
     indexes = raw.get("indexes") or []
+    if isinstance(indexes, dict) and all(isinstance(index, dict) for index in indexes.values()):  # Python driver 3
+        indexes = [{**index, "index": name} for name, index in indexes.items()]
     if not isinstance(indexes, list):
         raise UnfitArchive(f"{table}.info: indexes is not a list.")
     hook = raw.get("write_hook") or None

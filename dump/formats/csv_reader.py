@@ -65,6 +65,11 @@ class CsvReader:
         if found is None:
             self._lines = chain([first], self._lines) if first else self._lines
             return None
+        if found[1] in '"\r':
+            raise UnfitArchive(
+                f"The first line of {self._name}, {first.rstrip()!r}, declares no valid delimiter.",
+                "Correct that line, or skip it with --skip-lines 1.",
+            )
         self._skipped_lines += 1
         return found[1]
 

@@ -45,6 +45,7 @@ def csv_rows(
     is_exported: bool = False,
     types: Mapping[str, str] = MappingProxyType({}),
     note: Callable[[str], None] = lambda text: None,
+    on_columns: Callable[[list[str]], None] = lambda columns: None,
 ) -> Iterator[list[bytes]]:
     """Yields a file's rows as JSON texts, in batches. Raises UnfitArchive if it is malformed.
 
@@ -59,6 +60,7 @@ def csv_rows(
         is_exported: `export` wrote the file, so its first line is the header whatever it looks like.
         types: those of the fields of an existing table. A value in a column of another type than strings is refused.
         note: receives messages about what was detected.
+        on_columns: receives the names of the columns.
     """
     text = CsvReader(read, name)
     text.skip(skip_lines or 0)
@@ -100,6 +102,7 @@ def csv_rows(
         else:
             _check_header(first, records, name, options, is_delimiter_given=bool(delimiter or declared))
     columns = name_columns(names)
+    on_columns(columns)
     note(f"{name} is read with the delimiter {format_delimiter(effective)} and {_format_columns(columns)}.")
     if renamed := [column for column, original in zip(columns, names, strict=True) if original not in ("", column)]:
         note(f"{name} repeats names of columns, which become {', '.join(map(repr, renamed))}.")

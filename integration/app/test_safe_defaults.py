@@ -180,7 +180,7 @@ def test_restores_open_no_rows_and_revive_no_logins(own, start, tmp_path):
     done(conn, "restores", to="latest", tables=["test.t"], **{"as": {"test.t": "public.copy"}})
     command(own, "restore", archive, "--table", "test.t", "--as", "public.loaded")
     r.table_drop("t").run(conn)
-    assert "were not loaded" in command(own, "restore", archive, "--force").output
+    assert "were not loaded" in command(own, "restore", archive, "--force", expect=2).output
     for user, table in (("guest", "copy"), ("guest", "loaded"), ("denied", "copy"), ("denied", "loaded")):
         with pytest.raises(r.ReqlPermissionError):
             run_as(own.port, user, r.db("public").table(table).count())

@@ -21,6 +21,7 @@ VIEWS: Final = "views"
 MAX_VIEWS: Final = 22  # at most 16 per user
 RESERVED_FOR_ADMIN: Final = 2
 VIEW_IDLE_TIMEOUT_S: Final = 600.0
+MAX_REMEMBERED: Final = 100  # closed views, for the error that says why one is gone
 
 
 class ViewData(ReadOnlyData):
@@ -106,6 +107,7 @@ class Views:
         self._now_s = monotonic_s
         self._epoch_s = epoch_s
         self._views: dict[Any, _View] = {}
+        self._reasons: dict[Any, str] = {}
         self._slots = UserSlots(MAX_VIEWS, RESERVED_FOR_ADMIN)
 
     def __contains__(self, view_id: str) -> bool:
@@ -123,25 +125,33 @@ class Views:
 
         def used() -> None:
             if self._views.get(view_id) is not view:
-                raise ReqlOpFailedError(f"View `{view_id}` was deleted or has expired while the query was using it.")
+                raise ReqlOpFailedError(
+                    f"View `{view_id}` was closed while the query was using it{self._why(view_id)}."
+                )
             view.used_s = self._now_s()
 
         view.data = ViewData(self._take_snapshot(), used)
         self._views[view_id] = view
         self._slots.acquire(user)
 
-    def close(self, view_id: Any) -> None:
-        """Closes a view. Queries that still read from it fail."""
+    def close(self, view_id: Any, reason: str = "it was deleted") -> None:
+        """Closes a view. Queries that still read from it fail, with `reason`."""
         view = self._views.pop(view_id, None)
         if view is not None:
             self._slots.release(view.user)
             view.data.close()
+            self._reasons[view_id] = reason
+            if len(self._reasons) > MAX_REMEMBERED:
+                del self._reasons[next(iter(self._reasons))]
+
+    def _why(self, view_id: Any) -> str:
+        return f": {self._reasons[view_id]}" if view_id in self._reasons else ""
 
     def data(self, view_id: str) -> ViewData:
         """The data of a view. Raises ReqlOpFailedError if there is none with this id."""
         view = self._views.get(view_id)
         if view is None:
-            raise ReqlOpFailedError(f"View `{view_id}` does not exist.")
+            raise ReqlOpFailedError(f"View `{view_id}` does not exist{self._why(view_id)}.")
         view.used_s = self._now_s()
         return view.data
 
@@ -161,12 +171,11 @@ class Views:
         """Closes the views that have been idle for VIEW_IDLE_TIMEOUT_S. Call periodically."""
         oldest_s = self._now_s() - VIEW_IDLE_TIMEOUT_S
         for view_id in [view_id for view_id, view in self._views.items() if view.used_s < oldest_s]:
-            self.close(view_id)
+            self.close(view_id, f"it was not read for {VIEW_IDLE_TIMEOUT_S:.0f} seconds")
 
-    def close_all(self) -> None:
-        """Closes all views at shutdown."""
+    def close_all(self, reason: str = "its server stopped") -> None:
         for view_id in list(self._views):
-            self.close(view_id)
+            self.close(view_id, reason)
 
 
 def views_table(views: Views) -> SystemTable:

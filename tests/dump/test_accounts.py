@@ -19,10 +19,11 @@ CREDENTIALS = {"salt": "c2FsdA==", "iterations": 4096, "stored_key": "a2V5", "se
 class RecordingSession(DriverSession):
     """A session that only records its queries, and rejects some of them."""
 
-    def __init__(self, present: list[str], refuse: str = "") -> None:
+    def __init__(self, present: list[str], refuse: str = "", *, has_passwords: bool = False) -> None:
         super().__init__(ConnectionParams())
         self.present = present
         self.refuse = refuse
+        self.has_passwords = has_passwords
         self.queries: list[str] = []
 
     def run(self, what: str, query: Any, **options: Any) -> Any:
@@ -30,7 +31,7 @@ class RecordingSession(DriverSession):
         if self.refuse and self.refuse in text:
             raise ToolFailed("refused")
         if what == "list users":
-            return [{"id": name, "password": False} for name in self.present]
+            return [{"id": name, "password": self.has_passwords} for name in self.present]
         if what == "list dbs":
             return ["store"]
         if what == "list tables":
@@ -47,7 +48,6 @@ def restored(session: RecordingSession, users: list[dict[str, Any]]) -> tuple[in
         {"user": "ann", "database": "shop", "permissions": {"write": True}},
         {"user": "ann", "database": "shop", "table": "orders", "permissions": {"read": False}},
         {"user": "bob", "permissions": {"connect": True}},
-        {"user": "ann", "permissions": "malformed"},
     ]
     manifest = DumpManifest({}, users, permissions)
     renames = Renames.parse(["shop=store", "shop.orders=store.sales"])
@@ -122,8 +122,21 @@ def test_missing_credentials_give_random_password_and_warning() -> None:
 def test_server_with_a_user_gets_no_accounts() -> None:
     session = RecordingSession(["admin", "bob"])
     count, output, warned = restored(session, [{"id": "ann", "password": False}])
-    assert (count, warned, session.queries) == (0, [], [])
-    assert "were not loaded" in output[0]
+    assert (count, output, session.queries) == (0, [], [])
+    assert "were not loaded" in warned[0] and "--no-users" in warned[0]
+
+
+def test_server_with_only_a_password_gets_the_users_and_keeps_it() -> None:
+    session = RecordingSession(["admin"], has_passwords=True)
+    users = [{"id": name, "password": True, "credentials": CREDENTIALS} for name in ("admin", "ann")]
+    assert restored(session, users) == (1, [], [])
+    assert not any('"admin"' in query for query in session.queries)
+
+
+def test_malformed_permissions_are_reported() -> None:
+    manifest, warned = DumpManifest({}, [{"id": "ann", "password": False}], [{"user": "ann", "permissions": 1}]), []
+    restore_accounts(RecordingSession([]), manifest, Renames.parse([]), notify=print, warn=warned.append)
+    assert "malformed" in warned[0]
 
 
 def test_password_of_admin_that_the_archive_lacks_is_reported() -> None:
@@ -157,7 +170,8 @@ def test_grants_keep_their_scope() -> None:
         {"database": "old", "table": "moved"},
         {"database": "rethinkdb"},
         {"database": "rethinkdb", "table": "users"},
-        {"database": "gone"},
+        {"database": "empty"},
+        {"database": "shop", "table": "gone"},
     ]
     rows = [{"user": user, "permissions": {"write": True}, **scope} for user in ("ann", "bob") for scope in scopes]
     rows.append({"user": "ann", "permissions": {"read": False}, "database": "old", "table": "orders"})
@@ -169,6 +183,7 @@ def test_grants_keep_their_scope() -> None:
     granted = SYSTEM.table("permissions").filter(r.row["permissions"]["write"] & (r.row["user"] != "admin"))
     assert sorted((row["user"], row.get("database", ""), row.get("table", "")) for row in server.run(granted)) == [
         ("bob", "", ""),
+        ("bob", "empty", ""),
         ("bob", "logs", "lines"),
         ("bob", "rethinkdb", ""),
         ("bob", "rethinkdb", "users"),
@@ -176,7 +191,7 @@ def test_grants_keep_their_scope() -> None:
         ("bob", "shop", "orders"),
     ]
     assert output == [
-        "NOTE: the permissions of `bob` on gone were left out: the archive does not hold it.",
+        "NOTE: the permissions of `bob` on shop.gone were left out: the archive does not hold it.",
         "NOTE: the archive's accounts were loaded: 1 user.",
     ]
 

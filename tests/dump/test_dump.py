@@ -215,9 +215,10 @@ def test_unpacked_dump_is_imported_and_its_missing_tables_are_named(tmp_path):
     for name, content in read_tar((tmp_path / "all.tar").read_bytes()).items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_bytes(content)
-    assert "users" in target.command(dump.import_, "-d", tmp_path / "top").stderr
+    assert "users" in target.command(dump.import_, "-d", tmp_path / "top", code=2).stderr
     assert target.tables() == source.tables()
     (tmp_path / "top/logs/lines.json").unlink()
+    (tmp_path / "top/logs/lines.info").unlink()
     assert "logs.lines" in FakeServer().command(dump.import_, "-d", tmp_path / "top", code=2).stderr
     FakeServer().command(dump.import_, "-d", tmp_path / "top", "-i", "shop")
 

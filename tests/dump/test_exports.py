@@ -117,3 +117,9 @@ def test_text_for_a_spreadsheet_is_quoted_if_it_has_any_delimiter(delimiter, oth
     rows = [[orjson.dumps({"a": f"x{other}=1"}), b'{"a":"y"}']]
     text = b"".join(encode_rows(iter(rows), "csv", Projection(("a",)), delimiter, for_spreadsheet=True))
     assert text.decode("utf-8-sig") == f'a\r\n"x{other}=1"\r\ny\r\n'
+
+
+@pytest.mark.parametrize("file_format", ["csv", "json"])
+def test_selected_field_may_be_deeply_nested(file_format):
+    value = b"[" * 300 + b"]" * 300
+    assert value in b"".join(encode_rows(iter([[b'{"a":%b}' % value]]), file_format, Projection(["a"]), ","))

@@ -49,6 +49,7 @@ def is_imported(table, directory, **given_options):
 @given(st.integers(0, 1 << 64))
 @example(2152226710)  # ¥ in cp850
 @example(1706)  # one Greek word, with the line endings of a Mac
+@example(8046)  # French words that are valid Big5
 @example(977)  # semicolons, a comma in every line, and a field of two lines
 @example(2510)  # tabs, a comma in every line, and an unclosed quote
 def test_only_known_ambiguities_are_misread(tmp_path_factory, rng_seed):

@@ -5,6 +5,7 @@ import gzip
 import json
 import re
 import shlex
+from types import SimpleNamespace
 
 import pytest
 from rethinkdb.errors import ReqlOpFailedError
@@ -283,3 +284,20 @@ def test_any_query_failure_leaves_all_rows_or_none(tmp_path):
         done = server.command(dump.import_, *arguments, code=None)
         assert done.exit_code != 0 and "Not now." in done.stderr
         assert server.is_untouched() if number <= kinds.index("Count") else server.run(ORDERS.count()) == 5
+
+
+def test_key_that_stays_an_object_is_refused_with_a_remedy(load):
+    row = '{"_id": {"$binary": {"base64": "AAAA", "subType": "03"}}}'
+    assert "--pkey FIELD" in load(FakeServer(), "t.ndjson", row, "--pkey", "_id", code=1)
+
+
+def test_terminal_asks_once_for_an_ambiguous_encoding(tmp_path, monkeypatch):
+    server, terminal = FakeServer(), SimpleNamespace(isatty=lambda: True)
+    server.make_table("t", [])
+    monkeypatch.setattr(dump, "sys", SimpleNamespace(stdin=terminal, stderr=terminal))
+    (tmp_path / "t.csv").write_bytes("id,name\n1,Muñoz\n".encode("cp1252"))
+    command = (dump.import_, "-f", tmp_path / "t.csv", "--table", "test.t", "--force")
+    offer = server.command(*command, standard_input="0\n", code=1).stderr
+    (number,) = re.findall(r"(\d)  --encoding windows-1252 gives 'Muñoz'", offer)
+    server.command(*command, standard_input=f"{number}\n")
+    assert server.run(r.table("t").get("1")["name"]) == "Muñoz"

@@ -245,9 +245,11 @@ def test_piped_rows_before_info_are_spooled_to_disk(restore, tmp_path, monkeypat
 @pytest.mark.slow
 def test_merge_counts_the_rows_that_the_archive_lacks(restore):
     server = populated_server()
-    assert "keeps" not in restore(server, members(), "--force").stderr
+    assert "keeps" not in restore(server, members(), "--force", "--no-users").stderr
     server.run(LINES.insert([{"id": "c"}, {"id": "d", "text": None}]))
-    assert "NOTE: logs.lines keeps 2 rows that the archive lacks" in restore(server, members(), "--force").stderr
+    assert (
+        "NOTE: logs.lines keeps 2 rows that the archive lacks" in restore(server, members(), "--force", code=2).stderr
+    )
 
 
 @pytest.mark.slow
@@ -256,3 +258,26 @@ def test_edited_archive_is_refused_with_the_way_to_load_it(restore):
     edited["top/logs/lines.json"] = edited["top/logs/lines.json"].replace(b'"a"', b'"x"')
     error = restore(FakeServer(), edited, code=1).stderr
     assert "changed or damaged" in error and "rewinddb import -d" in error
+
+
+def test_unknown_file_among_the_tables_is_reported(restore):
+    extra = members() | {"top/shop/more.jsongz": b"rows"}
+    assert "top/shop/more.jsongz" in restore(FakeServer(), extra, code=2).stderr
+    restore(FakeServer(), extra, "--table", "logs")
+
+
+@pytest.mark.parametrize("way", ["file", "pipe"])
+def test_dump_of_the_python_driver_3(restore, way):
+    server, info = FakeServer(), {"primary_key": "n", "indexes": {}, "write_hook": None}
+    archive = {
+        "shop/empty.info": json.dumps(info).encode(),
+        "shop/empty.json": b"",
+        "shop/orders.info": json.dumps(info | {"indexes": {"city": {"geo": False, "multi": False}}}).encode(),
+        "shop/orders.json": b'{"n": 1}\n{"n": 2}\n',
+    }
+    output = restore(server, archive, way=way, code=2).stderr
+    assert "The index shop.orders:city was not restored" in output and "turn times into strings" in output
+    assert {name: table["rows"] for name, table in server.tables().items()} == {
+        "shop.empty": [],
+        "shop.orders": [{"n": 1}, {"n": 2}],
+    }

@@ -394,7 +394,7 @@ def test_missing_field_is_reported(server, tmp_path):
     assert "no row of shop.orders has the field 'town'." in output
     assert "no row of" not in command(server, dump.export, "-d", tmp_path / "other", *fields, "id,city,at")
     into = ("-f", tmp_path / "other" / "shop" / "orders.csv", "--table", "shop.new", "--fields")
-    assert "no row of orders.csv has the field 'town'." in command(server, dump.import_, *into, "id,town")
+    assert "No row of orders.csv has the field 'town'." in command(server, dump.import_, *into, "id,town", code=1)
 
 
 @pytest.mark.slow
@@ -646,14 +646,14 @@ def test_csv_options_are_rejected_for_json(server, tmp_path):
 @in_thread
 def test_misspelled_key_is_reported(server, tmp_path):
     fill(server)
-    into = ("-f", tmp_path / "rows.json", "--table", "shop.rows", "--force")
+    into = ("-f", tmp_path / "rows.json", "--force", "--table")
     for field in ("_id", "ID"):
         (tmp_path / "rows.json").write_text(json.dumps([{field: 1}]))
-        output = command(server, dump.import_, *into)
+        output = command(server, dump.import_, *into, f"shop.rows{field}")
         assert f"has '{field}', not 'id', so each row gets a new key" in output and f"with --pkey {field}." in output
     for row in ({"name": 1}, {"_id": {"a": "5f"}}):  # an object cannot be a key
         (tmp_path / "rows.json").write_text(json.dumps([row]))
-        assert "new key" not in command(server, dump.import_, *into)
+        assert "new key" not in command(server, dump.import_, *into, "shop.rows")
 
 
 @pytest.mark.slow

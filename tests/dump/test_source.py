@@ -13,6 +13,7 @@ from rewinddb.dump.driver_client import MAX_ATTEMPTS, ConnectionParams, DriverSe
 from rewinddb.dump.source import TablePrefetcher, check_tables_not_replaced, open_source, read_accounts, table_rows
 from rewinddb.model.errors import NO_LEADER, STREAM_LOST, ToolFailed
 from rewinddb.model.selection import Selection, TableName
+from rewinddb.server.data.views import VIEW_IDLE_TIMEOUT_S
 from tests.dump.fake_server import LINES, FakeServer, fail_query, populated_server
 from tests.whole_server import in_thread, whole_server
 
@@ -182,3 +183,21 @@ def test_view_is_released_on_close():
     with open_source(small.target, Selection(), pytest.fail) as source:
         assert [row["id"] for row in small.views.rows()] == [source.view]
     assert small.views.rows() == [] and not any(link.is_open() for link in small.connections)
+
+
+def test_view_is_renewed_while_nothing_is_read(monkeypatch):
+    server, renewed, now = populated_server(), threading.Event(), SimpleNamespace(s=0.0)
+    monkeypatch.setattr(server.views, "_now_s", lambda: now.s)
+    monkeypatch.setattr(module, "VIEW_RENEWAL_S", 0.001)
+
+    def pass_time(recorded):
+        now.s += VIEW_IDLE_TIMEOUT_S / 2
+        server.views.drop_idle()
+        if now.s > 3 * VIEW_IDLE_TIMEOUT_S:
+            renewed.set()
+
+    with open_source(server.target, Selection(), print) as source:
+        server.before = pass_time
+        assert renewed.wait(30)
+        assert source.session.run("count", LINES.count()) == 2
+    assert server.views.rows() == []

@@ -188,6 +188,7 @@ def test_damaged_functions_are_rejected_before_sending(info: TableInfo) -> None:
             ".json", "rethinkdb_dump_2026-01-02T03:04:05", TableName("shop", "o-r_d9")
         )),
         ("././top/shop/orders.ndjson", ArchivePath(".ndjson", "top", TABLE)),
+        ("./shop/orders.json", ArchivePath(".json", "", TABLE)),
         (".", None),
         ("top/shop/._orders.json", None),
         ("__MACOSX/top/shop/orders.json", None),
@@ -206,14 +207,12 @@ def test_member_paths(path: str, place: ArchivePath | None) -> None:
     "path",
     [
         "orders.json",
-        "shop/orders.json",
         "a/top/shop/orders.json",
         "/top/shop/orders.json",
         "/shop/orders.json",
         "top/../orders.json",
         "../shop/orders.json",
         "top//orders.json",
-        "./shop/orders.json",
         "top/sh op/orders.json",
         "top/shop/or.ders.json",
         "top/shop/.json",

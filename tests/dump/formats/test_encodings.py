@@ -1,6 +1,7 @@
-"""A file that is not UTF-8 is read correctly, or refused with a guess that can be checked."""
+"""A file that is not UTF-8 is read correctly, or refused with readings that can be checked."""
 
 import io
+import re
 
 import pytest
 
@@ -23,10 +24,10 @@ WORDS = {
 SAMPLES = [(words.split(), encoding) for words, encodings in WORDS.items() for encoding in encodings]
 
 
-def read(data, chunk=1 << 20):
+def read(data, chunk=1 << 20, choose=None):
     """Returns the text and the notes."""
     stream, notes = io.BytesIO(data), []
-    text = TextDecoder(lambda size: stream.read(min(size, chunk)), "t.csv", note=notes.append)
+    text = TextDecoder(lambda size: stream.read(min(size, chunk)), "t.csv", note=notes.append, choose=choose)
     return b"".join(iter(lambda: text.read(1 << 20), b"")).decode(), notes
 
 
@@ -37,7 +38,7 @@ def table(words):
 @pytest.mark.sampled
 @pytest.mark.parametrize(("words", "encoding"), SAMPLES, ids=[encoding for _, encoding in SAMPLES])
 def test_text_is_never_garbled(words, encoding):
-    for chosen in [words, words * 40, *([word] for word in words)]:
+    for chosen in [words, words * 40, *([word] * count for word in words for count in (1, 50))]:
         try:
             assert read(table(chosen).encode(encoding))[0] == table(chosen)
         except UnfitArchive as refused:
@@ -48,8 +49,10 @@ def test_text_is_never_garbled(words, encoding):
 @pytest.mark.parametrize(
     ("words", "encoding"),
     [
-        ("Поставщик Москва объем", "ibm866"),
+        ("Поставщик Москва объем", "windows-1251"),
         ("東京 ゲーム やまだ 大阪です", "cp932"),
+        ("Євген Єва Київ Ґалаґан Марія Харків", "windows-1251"),
+        ("Jürgen Müller Straße Köln", "windows-1252"),
     ],
 )
 def test_clear_encoding_is_used_and_reported(words, encoding, chunk):
@@ -57,9 +60,29 @@ def test_clear_encoding_is_used_and_reported(words, encoding, chunk):
     assert text == table(words.split() * 9) and encoding in note
 
 
-def test_uncertain_guess_is_offered_with_the_text_that_it_gives():
-    with pytest.raises(UnfitArchive, match=r"line 2.*'0,Łódź' is right, add --encoding windows-1250"):
-        read(table(["Łódź", "Gdańsk", "Wałęsa", "Świętokrzyska"]).encode("windows-1250"))
+def test_digits_do_not_make_an_encoding_uncertain():
+    text = table([word + ",123456" * 20 for word in ["東京", "ゲーム", "やまだ", "大阪です", "りんご", "白菜"] * 20])
+    assert read(text.encode("cp932"))[0] == text
+
+
+AMBIGUOUS = table(["José", "x" * 200 + "Muñoz", "María", "Málaga"] * 9)
+
+
+def test_close_readings_are_shown_on_words_that_differ():
+    with pytest.raises(UnfitArchive, match="line 2") as refused:
+        read(AMBIGUOUS.encode("windows-1252"))
+    readings = dict(re.findall(r"--encoding (\S+) gives (.*)", refused.value.hint))
+    assert "Muñoz" in readings["windows-1252"] and "Muńoz" in readings["windows-1250"]
+    assert len(set(readings.values())) == len(readings)
+
+
+def test_chosen_reading_is_used():
+    def choose(name, readings):
+        return next(reading for reading in readings if reading.encoding == "windows-1252")
+
+    assert read(AMBIGUOUS.encode("windows-1252"), choose=choose) == (AMBIGUOUS, [])
+    with pytest.raises(UnfitArchive):
+        read(AMBIGUOUS.encode("windows-1252"), choose=lambda name, readings: None)
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])

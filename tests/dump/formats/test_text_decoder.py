@@ -62,10 +62,10 @@ def test_unknown_encoding_is_rejected(name: str) -> None:
 @pytest.mark.parametrize(
     ("data", "encoding", "reason"),
     [
-        (b"a\n1\nCaf\xe9\n", None, "not UTF-8: see line 3.*add --encoding "),
+        (b"a\n1\nCaf\xe9\n", None, "not UTF-8: see line 3.*\\n  --encoding "),
         ("Köln,Zürich\n".encode() + b"\xff\n", None, "see line 2"),
         (b"a\nCaf\xc3", None, "see line 2"),
-        ("a,b\n1,é".encode("utf-16-le"), None, "not UTF-8.*--encoding utf-16-le"),
+        ("a,b\n1,é".encode("utf-16-le"), None, "not UTF-8.*\\n  --encoding utf-16-le"),
         ("a,b\n1,é".encode("utf-16-be"), None, "--encoding utf-16-be"),
         (b"a\nb\n\x81\n", "cp1252", "not cp1252 .*see line 3"),
         (codecs.BOM_UTF16_LE + b"a\0\n\0\0\xdca\0", None, "byte order mark.*see line 2"),
@@ -92,7 +92,7 @@ def test_only_first_non_ascii_bytes_are_tested_for_utf8(chunk: int) -> None:
 
 
 def test_error_shows_line_and_word_with_cr_line_endings() -> None:
-    with pytest.raises(UnfitArchive, match=r"see line 3\. .*If 'Fran.ois' is right"):
+    with pytest.raises(UnfitArchive, match=r"(?s)see line 3\. .*mac-roman gives 'François'"):
         read("name\rAnn\rFrançois\r".encode("mac-roman"))
 
 

@@ -102,3 +102,18 @@ def test_rows_show_log_index_and_wall_clock_times(views, now):
     (row,) = views.rows()
     assert (row["id"], row["log_index"], row["opened"]["epoch_time"]) == ("v", 1, 1_800_000_000)
     assert row["last_read"]["epoch_time"] == 1_800_000_005
+
+
+def test_error_says_why_a_view_is_gone(views, now):
+    views.open("idle", "ann")
+    now.s += VIEW_IDLE_TIMEOUT_S + 1
+    views.open("deleted", "ann")
+    views.close("deleted")
+    views.open("erased", "ann")
+    in_use = views.data("erased")
+    views.close_all("an erasure")
+    for view_id, why in {"idle": "not read for 600 seconds", "deleted": "was deleted", "erased": "an erasure"}.items():
+        with pytest.raises(ReqlOpFailedError, match=why):
+            views.data(view_id)
+    with pytest.raises(ReqlOpFailedError, match="an erasure"):
+        in_use.get(1, b"a")
