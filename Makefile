@@ -84,7 +84,7 @@ pictures: $(VENV)/.tools  ## the console's pictures in docs/ (needs chromedriver
 
 docs: $(VENV)/.tools  ## regenerates the reference pages in docs/ from the code
 	$(BIN)/python -m rewinddb.cli.compatibility > docs/compatibility.md
-	WRITE_DOCS=1 $(BIN)/pytest tests/manual -q
+	WRITE_DOCS=1 $(BIN)/pytest tests/manual tests/client/test_stubs.py -q
 
 site: $(VENV)/.extra-site  ## the manual as a searchable site in build/site/; fails on a broken link
 	rm -rf build/manual && mkdir -p build/manual

@@ -18,7 +18,7 @@ import pytest
 
 PROGRAMS = (
     *("caddy", "cc", "certutil", "chromedriver", "curl", "haproxy", "jq", "logrotate", "nginx", "node", "openssl"),
-    *("prometheus", "rsync", "setpriv", "weed"),
+    *("prometheus", "python3.15", "rsync", "setpriv", "weed"),
 )
 CONSOLE_PACKAGES = Path(__file__).parents[1] / "console/node_modules"
 

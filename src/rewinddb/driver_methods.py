@@ -20,13 +20,14 @@ from typing import Any
 
 from rethinkdb import RethinkDB, ast, r
 from rethinkdb.ast import ReQLEncoder
-from rethinkdb.handshake import HandshakeV1_0
-
-from rewinddb.model.repair_selection import SELECTORS
 
 __all__ = ["extend"]
 
 _SYSTEM = "rethinkdb"
+_SELECTORS = (
+    *("databases", "tables", "keys", "queries", "database", "table", "key", "query"),
+    *("user", "address", "where", "tags", "only_fields"),
+)
 
 
 def _insert(table: str, row: Any) -> Any:
@@ -47,9 +48,7 @@ def _without_none(fields: dict[str, Any]) -> dict[str, Any]:
 
 def _repair_row(fields: dict[str, Any]) -> dict[str, Any]:
     """Like `_without_none`, but keeps a selector that is None, which the server refuses."""
-    return _without_none(fields) | {
-        name: None for name in (*SELECTORS, "only_fields") if fields.get(name, True) is None
-    }
+    return _without_none(fields) | {name: None for name in _SELECTORS if fields.get(name, True) is None}
 
 
 def _database_name(database: Any) -> Any:
@@ -238,22 +237,6 @@ def extend() -> None:
     }
     for name, function_of_all in whole.items():
         setattr(RethinkDB, name, staticmethod(function_of_all))
-    _allow_unicode_passwords()
-
-
-def _allow_unicode_passwords() -> None:
-    """Patches the driver, which supports only Latin-1 passwords, to send all others as UTF-8."""
-    begin = HandshakeV1_0.__init__
-    if getattr(begin, "sends_all_passwords", False):
-        return
-
-    def begin_with_any(self: Any, decoder: Any, encoder: Any, host: Any, port: Any, user: Any, password: Any) -> None:
-        if isinstance(password, str) and any(ord(character) > 0xFF for character in password):
-            password = password.encode("utf-8").decode("latin-1")  # the driver's Latin-1 encoding then yields UTF-8
-        begin(self, decoder, encoder, host, port, user, password)
-
-    begin_with_any.sends_all_passwords = True  # type: ignore[attr-defined]
-    HandshakeV1_0.__init__ = begin_with_any
 
 
 extend()

@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 PACKAGE = ROOT / "src" / "rewinddb"
 SUBPACKAGES = sorted(path.resolve() for path in PACKAGE.iterdir() if path.is_symlink())
-SOURCES = sorted([*PACKAGE.glob("*.py"), *(path for folder in SUBPACKAGES for path in folder.rglob("*.py"))])
+SOURCES = sorted([*PACKAGE.rglob("*.py"), *(path for folder in SUBPACKAGES for path in folder.rglob("*.py"))])
 TESTS = sorted(path for folder in ("tests", "integration") for path in (ROOT / folder).rglob("*.py"))
 FUNCTION_LINES = 80
 VAGUE = {"utils", "util", "common", "helpers", "helper", "manager", "managers", "misc", "stuff"}

@@ -263,8 +263,7 @@ def python_api():
     return page(
         "Python API",
         "driver_methods.py and tests/manual/descriptions.yaml",
-        """`import rewinddb` adds methods to the official `rethinkdb` driver, whichever is imported first. An
-        application without RewindDB can use a copy of `src/rewinddb/driver_methods.py` named `rewinddb.py`.
+        """`import rewinddb` adds methods to the official `rethinkdb` driver, whichever is imported first.
 
         Each method builds a query on a [system table](system-tables.md); execute it with `.run(conn)`. A job waits
         unless `wait=False`, returns its row, and raises an error if it fails. Append `_` to a field name that is a

@@ -1,0 +1,82 @@
+"""A value is stored exactly, or refused."""
+
+import json
+from dataclasses import dataclass
+from datetime import datetime
+
+import numpy as np
+import pydantic
+import pytest
+from rethinkdb import ast, errors, r
+
+from rewinddb.client.requests import Request
+from rewinddb.client.values import as_type
+
+
+@dataclass
+class Box:
+    content: object
+
+
+class Owner(pydantic.BaseModel):
+    model_config = pydantic.ConfigDict(strict=True)
+    first_name: str = pydantic.Field(alias="firstName")
+    site: pydantic.HttpUrl
+    scores: dict[int, float]
+
+
+@dataclass
+class Shop:
+    owner: Owner
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+def sent(value):
+    return json.loads(Request(r.expr(value), {}, None).text())[1]
+
+
+@pytest.mark.parametrize("wrap", [lambda value: value, lambda value: {"a": [value]}, Box])
+@pytest.mark.parametrize(
+    "value",
+    [
+        2**53 + 1,
+        -(2**64),
+        float("nan"),
+        float("inf"),
+        np.float64("nan"),
+        datetime(2026, 3, 1),
+        "\ud800",
+        object(),
+        1j,
+        Login(password="hunter2"),
+    ],
+    ids=ascii,
+)
+def test_inexact_value_is_refused(value, wrap):
+    with pytest.raises(errors.ReqlDriverCompileError):
+        sent(wrap(value))
+
+
+def test_keys_of_a_dict_must_be_strings():
+    with pytest.raises(errors.ReqlDriverCompileError, match="keys must be strings"):
+        sent({"a": {1: 2}})
+
+
+def test_largest_exact_numbers_and_subclasses_pass():
+    assert sent({"a": -(2**53), "b": 1e300, "c": np.float64(0.1)}) == {"a": -(2**53), "b": 1e300, "c": 0.1}
+    assert sent(bytearray(b"a")) == sent(b"a")
+
+
+def test_pydantic_model_inside_a_dataclass_uses_its_aliases_and_types():
+    shop = Shop(Owner(firstName="Ann", site="https://example.org/", scores={1: 2.0}))
+    stored = {"owner": {"firstName": "Ann", "site": "https://example.org/", "scores": {"1": 2}}}
+    assert sent(shop) == stored
+    assert as_type(stored, Shop) == shop
+
+
+def test_connection_of_the_driver_refuses_a_pydantic_model():
+    with pytest.raises(TypeError, match="Login"):
+        ast.ReQLEncoder().encode(r.table("t").insert(Login(password="")))
