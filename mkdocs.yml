@@ -35,6 +35,7 @@ nav:
       - Schemas: docs/schemas.md
       - Unique indexes: docs/unique-indexes.md
       - Row expiry: docs/row-expiry.md
+      - Concurrent writes: docs/concurrent-writes.md
       - Atomic queries: docs/atomic-queries.md
       - Changefeeds: docs/changefeeds.md
       - The change stream: docs/change-stream.md

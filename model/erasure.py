@@ -7,10 +7,12 @@ The list holds keyed hashes of primary keys. Their secret is stored with them, s
 """
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import compress
 from typing import Final
 
+from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import Collection, Document
 from rewinddb.model.key_hashes import key_hashes
 
@@ -85,6 +87,29 @@ class Erasure(Document, frozen=True, kw_only=True):
 
 
 ERASURE_LIST: Final = Collection("erasure_list", Erasure)  # its documents are never changed or deleted
+
+
+@dataclass(frozen=True, slots=True)
+class ErasedKeys:
+    """The keys that some erasures cover in one table."""
+
+    parts: tuple[KeyDigests, ...]
+
+    def __contains__(self, key: bytes) -> bool:
+        return any(key in digests for digests in self.parts)
+
+
+def erasure_ids(catalog: Catalog) -> frozenset[str]:
+    return frozenset(catalog.documents(ERASURE_LIST.name))
+
+
+def keys_erased_since(known_ids: frozenset[str], catalog: Catalog, table_id: int) -> ErasedKeys | None:
+    """Returns the keys of a table that the catalog's erasures cover, apart from those with these IDs, if any."""
+    if len(known_ids) == len(catalog.documents(ERASURE_LIST.name)):
+        return None
+    erasures = (ERASURE_LIST.get(catalog, erasure_id) for erasure_id in catalog.derived(erasure_ids) - known_ids)
+    parts = tuple(one.keys for one in erasures if one is not None and table_id in dict(one.tables))
+    return ErasedKeys(parts) if parts else None
 
 
 def keyed_digest(secret: str, key: bytes) -> str:

@@ -2,7 +2,7 @@
 
 There are two hierarchies. `ReqlError` and its subclasses are sent to drivers, with RethinkDB's classes, codes and
 messages and the path (backtrace) of the failing term. `RewindError` and its subclasses are internal; only
-`proxy/fibers` converts them to ReQL errors.
+`reql/context/failures` converts them to ReQL errors.
 
     ReqlError
     ├── ReqlClientError            16: the driver violated the protocol
@@ -12,14 +12,15 @@ messages and the path (backtrace) of the failing term. `RewindError` and its sub
         ├── ReqlResourceLimitError         2000000
         ├── ReqlQueryLogicError            3000000
         │   └── ReqlNonExistenceError      3100000: caught by `default`
-        ├── ReqlOpFailedError              4100000: definitely not performed
+        ├── ReqlOpFailedError              4100000: the operation was not performed
         ├── ReqlOpIndeterminateError       4200000: may have been performed
         ├── ReqlUserError                  5000000
         └── ReqlPermissionError            6000000
 """
 
 from collections.abc import Callable
-from typing import ClassVar, Final
+from enum import Enum, auto
+from typing import ClassVar, Final, Self
 
 Frame = int | str
 Path = tuple[Frame, ...]
@@ -41,6 +42,14 @@ def shorten(message: str, limit: int) -> str:
     return f"{message[:_KEPT_CHARACTERS]} [{left_out:,} characters left out] {message[-_KEPT_CHARACTERS:]}"
 
 
+class Cause(Enum):
+    """What an error is due to."""
+
+    QUERY = auto()  # its terms, its data or its user's permissions
+    SERVER = auto()  # a state that lasts until somebody acts, such as a full disk
+    TRANSIENT = auto()  # an event that passes by itself, such as a failover
+
+
 class ReqlError(Exception):
     """An error sent to the driver.
 
@@ -52,6 +61,7 @@ class ReqlError(Exception):
 
     response_type: ClassVar[int] = 18
     error_type: ClassVar[int | None] = None
+    cause = Cause.QUERY
 
     def __init__(self, message: str, path: Path | None = None, at: Frame | None = None) -> None:
         if len(message) > MAX_REQL_MESSAGE and not isinstance(self, ReqlUserError):  # `r.error` gives its own text
@@ -67,7 +77,12 @@ class ReqlError(Exception):
 
     def reworded(self, message: str, path: Path | None = None, at: Frame | None = None) -> ReqlError:
         """An error of the same class with a new message and location."""
-        return type(self)(message, path, at)
+        return type(self)(message, path, at).caused_by(self.cause)
+
+    def caused_by(self, cause: Cause) -> Self:
+        """Sets the cause, where it is not the usual one of the class."""
+        self.cause = cause
+        return self
 
 
 class ReqlClientError(ReqlError):
@@ -84,6 +99,7 @@ class ReqlRuntimeError(ReqlError):
 
 class ReqlInternalError(ReqlRuntimeError):
     error_type = 1_000_000
+    cause = Cause.SERVER
 
 
 class ReqlResourceLimitError(ReqlRuntimeError):
@@ -100,10 +116,12 @@ class ReqlNonExistenceError(ReqlQueryLogicError):
 
 class ReqlOpFailedError(ReqlRuntimeError):
     error_type = 4_100_000
+    cause = Cause.SERVER
 
 
 class ReqlOpIndeterminateError(ReqlRuntimeError):
     error_type = 4_200_000
+    cause = Cause.TRANSIENT
 
 
 class ReqlUserError(ReqlRuntimeError):
@@ -116,6 +134,16 @@ class ReqlEmptyUserError(ReqlQueryLogicError):
 
 class ReqlPermissionError(ReqlRuntimeError):
     error_type = 6_000_000
+
+
+def wrong_name(message: str) -> ReqlOpFailedError:
+    """The error for an object that a query names, and that does not exist, or exists already."""
+    return ReqlOpFailedError(message).caused_by(Cause.QUERY)
+
+
+def transient_failure(message: str, path: Path | None = None) -> ReqlOpFailedError:
+    """The error for an operation that was not performed, and that may succeed at the next attempt."""
+    return ReqlOpFailedError(message, path).caused_by(Cause.TRANSIENT)
 
 
 class RewindError(Exception):

@@ -202,6 +202,7 @@ class WritingQuery:
     """
 
     __slots__ = ("client", "entry", "is_atomic", "marks", "position", "scope", "tags", "text", "uncommitted")
+    known_erasures: frozenset[str] | None = None  # for one that reads rows, the IDs of those before it began
 
     def __init__(self, user: str, address: str, text: str, tags: Tags | None = None) -> None:
         self.client = (user, address)
@@ -224,6 +225,7 @@ class ClientQuery(WritingQuery):
     """A client's query that may write many rows, as opposed to a job of the server."""
 
     connection: Connection = ("", 0)
+    has_acted = False  # it has changed something that may not be in the log, such as a branch
     tallies: dict[int, Any] | None = None  # by table ID, for `server/data/destructive_queries`
     on_last_write: Callable[[], None] | None = None  # for a stream, whose last write is known only afterwards
 

@@ -19,18 +19,12 @@ from twisted.python.failure import Failure
 
 from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.errors import (
-    NotLeader,
-    Overloaded,
     ReqlError,
-    ReqlInternalError,
-    ReqlOpFailedError,
-    ReqlOpIndeterminateError,
-    ReqlResourceLimitError,
-    RewindError,
 )
 from rewinddb.model.scan_pause import SCAN_PAUSE
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.fiber_stack import call_below_event_loop
+from rewinddb.reql.context.failures import as_reql_error
 from rewinddb.reql.context.responses import (
     DeferredResponse,
     DoneCallback,
@@ -48,7 +42,6 @@ OVERRUN_SLICES: Final = 10
 MAX_RETRIES_PER_S: Final = 2000  # of all fibers together
 MAX_RUNNABLE_IF_SHORT: Final = 32  # each may hold a decoded chunk of several MB
 _MAX_IDLE: Final = 64  # fibers kept for reuse
-_ERRORS_WITHOUT_EFFECT: Final = (NotLeader, Overloaded)
 
 _REPORT_FAILED: Final = "query completion callback failed"
 
@@ -481,24 +474,3 @@ class _Task:
         except Exception as error:
             self.error = error
             return None
-
-
-def as_reql_error(error: Exception) -> ReqlError:
-    """Converts any exception raised by a query to the error sent to the driver. No other code does this mapping.
-
-    A RewindError becomes ReqlOpFailedError if the operation certainly had no effect, else ReqlOpIndeterminateError.
-    Unexpected exceptions are logged with their traceback and become internal errors.
-    """
-    if isinstance(error, ReqlError):
-        return error
-    if isinstance(error, RewindError):
-        kind = ReqlOpFailedError if isinstance(error, _ERRORS_WITHOUT_EFFECT) else ReqlOpIndeterminateError
-        reql_error = kind(str(error))
-        reql_error.__cause__ = error  # a forwarding server may retry, depending on the cause
-        return reql_error
-    if isinstance(error, RecursionError):
-        return ReqlResourceLimitError("The query is nested too deeply to be run.")
-    if isinstance(error, MemoryError):
-        return ReqlResourceLimitError("The server ran out of memory for this query.")
-    log.error("query failed unexpectedly", exc_info=error)
-    return ReqlInternalError(f"Unexpected exception: {type(error).__name__}: {error}")

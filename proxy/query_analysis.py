@@ -4,7 +4,7 @@ When in doubt, a query is assumed to write, to need the leader and to need curre
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -14,7 +14,7 @@ from rewinddb.model.datum import dumps
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_parser import iter_terms, parse_query
 from rewinddb.reql.syntax.traits import (
     ADMINISTERS,
     MAY_WAIT_FOREVER,
@@ -133,25 +133,6 @@ def is_emergency_repair(body: bytes) -> bool:
         term[0] == Term.RECONFIGURE and len(term) > 2 and term[2].__class__ is dict and "emergency_repair" in term[2]
         for term in iter_terms(parse_query(body)[1])
     )
-
-
-def iter_terms(raw: Any) -> Iterator[list[Any]]:
-    """Yields all terms of a raw term tree, without descending into literals."""
-    stack = [raw]
-    while stack:
-        raw = stack.pop()
-        if raw.__class__ is dict:
-            stack += raw.values()
-        elif raw.__class__ is list and raw:
-            if raw[0].__class__ is int or raw[0].__class__ is float:
-                yield raw
-                if raw[0] == Term.DATUM:
-                    continue
-            for part in raw[1:]:
-                if part.__class__ is list:
-                    stack += part
-                elif part.__class__ is dict:
-                    stack += part.values()
 
 
 def accepts_outdated(

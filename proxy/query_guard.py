@@ -1,7 +1,6 @@
 """Aborts queries that would stall the whole server by exhausting memory or by never yielding.
 
-Invariant: a query is aborted only while it evaluates terms. A write in progress completes first, and the error states
-if earlier writes were applied.
+Invariant: a query is aborted only while it evaluates terms. A write in progress completes first.
 
 `check` handles a signal that fires at fixed intervals of CPU time. It therefore costs nothing on an idle server, and
 also catches loops that never call the scheduler.
@@ -16,7 +15,7 @@ from typing import Any, Final, Protocol
 from weakref import WeakSet
 
 from rewinddb import model, proxy, reql
-from rewinddb.model.errors import ReqlOpIndeterminateError, ReqlResourceLimitError
+from rewinddb.model.errors import Cause, ReqlResourceLimitError
 from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
@@ -114,7 +113,7 @@ class QueryGuard:
             name = self.describe(fiber.item)
             if name is not None:
                 log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
-                raise self._abort_error(fiber, f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
+                raise self._abort_error(f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
 
     def _waits_for_relief(self, used: int, limit: int) -> bool:
         """Has the queues examined, outside the signal handler. Returns whether the abort of a query may wait."""
@@ -164,10 +163,8 @@ class QueryGuard:
         self._used = self.memory.used_bytes()
         self._tolerated = min(self._tolerated, self._used + MIN_VICTIM_BYTES)
 
-    def _abort_error(self, fiber: Fiber, reason: str) -> QueryAborted:
-        if self.has_written(fiber):
-            return QueryAborted(ReqlOpIndeterminateError(f"{reason}  Its earlier writes remain applied."))
-        return QueryAborted(ReqlResourceLimitError(reason))
+    def _abort_error(self, reason: str) -> QueryAborted:
+        return QueryAborted(ReqlResourceLimitError(reason).caused_by(Cause.SERVER))
 
     def _attribute_usage(self, fiber: Fiber, grown: int) -> None:
         step = (fiber, self.pool.slice_start_s)
@@ -196,9 +193,7 @@ class QueryGuard:
                 format_size(taken), format_size(used), format_size(max(0, limit)), name,
             )  # fmt: skip
             source = "that of its container" if limit < self.memory.max_bytes else "setting `limits.memory_bytes`"
-            ended = self._abort_error(
-                fiber, f"The query was aborted because the server reached its memory limit ({source})."
-            )
+            ended = self._abort_error(f"The query was aborted because the server reached its memory limit ({source}).")
             if fiber is current:
                 raise ended
             fiber.interrupt(ended)

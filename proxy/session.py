@@ -23,7 +23,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 
-from rewinddb.model.errors import ReqlClientError, ReqlError, ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.errors import (
+    ReqlClientError,
+    ReqlError,
+    ReqlOpIndeterminateError,
+    transient_failure,
+)
 from rewinddb.proxy.frames import (
     CHUNK_ITEMS,
     HEADER_BYTES,
@@ -429,7 +434,7 @@ class Session:
             return [] if noreply else [_duplicate_token_error(token)]
         if self._is_refusing:
             self._has_dropped_noreply |= noreply
-            return [Dropped(body) if noreply else error_frame(token, ReqlOpFailedError(CLOSING, ()))]
+            return [Dropped(body) if noreply else error_frame(token, transient_failure(CLOSING, ()))]
         return [Start(token, body, noreply)]
 
     def _continue(self, token: int, noreply: bool) -> list[Action]:

@@ -8,7 +8,7 @@ from collections import deque
 from typing import Final
 
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, transient_failure
 from rewinddb.storage.layout import table_prefix
 
 MAX_DROPPED_NAMES: Final = 1000
@@ -35,7 +35,7 @@ class DroppedNames:
         for dropped_id, table, index in reversed(self._names.copy()):  # a copy, in case a drop is applied meanwhile
             if dropped_id == object_id:
                 return dropped_error(f"Table {table}" if index is None else f"Index `{index}` of table {table}")
-        return ReqlOpFailedError(f"The {kind} is no longer available on this server. Run the query again.")
+        return transient_failure(f"The {kind} is no longer available on this server.")
 
 
 def dropped_error(subject: str) -> ReqlOpFailedError:

@@ -15,17 +15,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, Protocol
 
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import ReqlError, transient_failure
 from rewinddb.storage.engine import Engine, PinnedBytes
 
 PRESENT: Final = 0  # in place of a log index
 
-_REPLACED: Final = partial(
-    ReqlOpFailedError, "The server replaced its storage files while the query was reading them.  Run the query again."
-)
-_NOT_REACHED: Final = partial(
-    ReqlOpFailedError, "The server could not apply the writes that the query has to see.  Run the query again."
-)
+_REPLACED: Final = partial(transient_failure, "The server replaced its storage files while the query was reading them.")
+_NOT_REACHED: Final = partial(transient_failure, "The server could not apply the writes that the query has to see.")
 
 
 class _Rows(Protocol):

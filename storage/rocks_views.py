@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from rocksdict import RdictIter, ReadOptions
 
-from rewinddb.model.errors import ReqlOpFailedError, RewindError
+from rewinddb.model.errors import RewindError, transient_failure
 from rewinddb.model.scan_pause import SCAN_PAUSE
 from rewinddb.storage.key_windows import KEY_BYTES, KeyWindows
 from rewinddb.storage.rocks_errors import TooManySkips, convert_error
@@ -247,7 +247,7 @@ class RocksView:
     def _pause(self) -> None:
         SCAN_PAUSE.get()()
         if self._cursors is None:
-            raise ReqlOpFailedError("The rows were replaced or closed during the scan. Run the query again.")
+            raise transient_failure("The rows were replaced or closed during the scan.")
 
     def _walk_far(self, low: bytes, high: bytes, limit: int, reverse: bool, add_gap: _AddGap) -> list[KeyValue]:
         """Returns the next rows that the far-reaching iterator finds in one time slice, which may be none.

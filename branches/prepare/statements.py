@@ -15,9 +15,9 @@ from msgspec import Struct
 
 from rewinddb.branches.accounts import Inheritance, ServerAccounts
 from rewinddb.model.errors import BadSetting, Path, RewindError
-from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import iter_terms
 from rewinddb.server.jobs.messages import SimpleRequest
 
 DEFAULT_DATABASE: Final = "test"

@@ -15,8 +15,8 @@ from integration.kit.readers import BY_READERS, wait_for_readers
 from integration.kit.waiting import wait_until
 from integration.reql.one_state.history import TASKS, History
 from integration.reql.one_state.queries import Query
-from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
+from rewinddb.reql.syntax.query_parser import iter_terms
 from rewinddb.reql.syntax.registry import TERMS
 from rewinddb.reql.syntax.traits import ADMINISTERS, READS_NO_ROWS
 

@@ -7,10 +7,9 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model.errors import ReqlError
-from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_parser import iter_terms, parse_query
 
 RETHINKDB_SYSTEM_TABLES: Final = frozenset(
     {

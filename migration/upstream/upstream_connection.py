@@ -11,9 +11,9 @@ from rewinddb.migration.upstream.streams import ResponseStream
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.proxy.frames import frame, is_noreply, query_type
-from rewinddb.proxy.query_analysis import iter_terms, may_write
+from rewinddb.proxy.query_analysis import may_write
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP, parse_query
+from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP, iter_terms, parse_query
 
 _MAY_BE_CHANGES: Final = re.compile(rb"\[\s*%d\b" % Term.CHANGES)
 _STOP: Final = b"[%d]" % STOP

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect
+from rewinddb.model.erasure import ErasedKeys
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import RowCheck
@@ -39,12 +40,14 @@ class RowBatch(ABC):
         size: The bytes of the rows.
         new: The number of rows that did not exist before.
         hook: The write hook that the table has at the batch's place in the log.
+        erased: The keys that were erased since the query began. It may have read their rows, and must not insert them.
     """
 
-    __slots__ = ("_check", "_table_id", "effects", "hook", "new", "rows", "size")
+    __slots__ = ("_check", "_table_id", "effects", "erased", "hook", "new", "rows", "size")
 
     def __init__(self, table_id: int, check: RowCheck | None, hook: dict[str, Any] | None = None) -> None:
         self.hook = hook
+        self.erased: ErasedKeys | None = None
         self._table_id = table_id
         self._check = check
         self.effects: list[Effect] = []

@@ -14,11 +14,12 @@ from rewinddb.model.errors import ReqlError
 from rewinddb.model.pacing import MaybeYield
 from rewinddb.reql.context.data import CatalogChange, Data
 from rewinddb.reql.context.disk import Disk
+from rewinddb.reql.context.failures import after_writes
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
 from rewinddb.reql.context.profile import TimedData
-from rewinddb.reql.context.read_state import ReadState
-from rewinddb.reql.context.responses import DoneCallback, Fibers, Response
+from rewinddb.reql.context.read_state import NEVER_YIELDS, ReadState
+from rewinddb.reql.context.responses import DoneCallback, Fibers, QueryAborted, Response
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.context.traffic import TableCounters
 
@@ -286,16 +287,26 @@ class Env:
                 self.release()
 
     def _build_committed(self, build: Callable[..., Response], arguments: Sequence[Any]) -> Response:
-        """Holds back a result or an error until the soft writes before it are committed."""
+        """Builds the response of a query that may write. Neither a result nor an error precedes its soft writes."""
         try:
-            response = build(*arguments)
-        except ReqlError:
-            if self.query.uncommitted is not None:
-                self.fibers.wait_for(self.query.uncommitted.when_applied)
-            raise
+            try:
+                response = build(*arguments)
+            except ReqlError:
+                self._wait_for_soft_writes()
+                raise
+            self._wait_for_soft_writes()
+            if self.promise is not None and self.query.entry:  # its sender would not know of the earlier writes
+                promise, self.promise = self.promise, None
+                self.fibers.wait_for(promise)
+        except (Exception, QueryAborted) as failure:
+            if not (self.query.entry or self.query.has_acted or self.promise):
+                raise
+            raise after_writes(failure.error if isinstance(failure, QueryAborted) else failure) from None
+        return response
+
+    def _wait_for_soft_writes(self) -> None:
         if self.query.uncommitted is not None:
             self.fibers.wait_for(self.query.uncommitted.when_applied)
-        return response
 
     def release(self) -> None:
         """Closes what the query owns. A cursor calls it when it is closed."""
@@ -340,6 +351,14 @@ class Env:
             return self.data.change_catalog(change, self.query)
         finally:
             self.resolved.clear()
+
+    @property
+    def state_catalog(self) -> Catalog:
+        """The catalog of the query's state. It can read only what both this and the live one have."""
+        state = self.state
+        if state is None or state is NEVER_YIELDS or state.rows is None:
+            return self.data.catalog
+        return cast(Catalog, state.rows.catalog)
 
     def prepare_read(self) -> None:
         """Waits until this server may answer in the query's read mode."""

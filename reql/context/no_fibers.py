@@ -76,6 +76,12 @@ class TimeLimit(NoFiber):
     pace = maybe_yield
 
 
+def require_fiber(fibers: object) -> None:
+    """Makes a row that is being computed within a batch start again outside it, where it may read tables and wait."""
+    if isinstance(fibers, TimeLimit):
+        raise NeedsYield
+
+
 class StepLimit(NoFiber):
     """Counts the yield points of an index function or a write hook as its steps, and passes them on to `outer`."""
 

@@ -58,7 +58,7 @@ class _TimedBatch(RowBatch):
     def __init__(self, batch: RowBatch, timed: Callable[[int, Callable[[], None]], None]) -> None:
         self._batch = batch
         self._timed = timed
-        self.hook = batch.hook
+        self.hook, self.erased = batch.hook, batch.erased
         self.effects, self.rows, self.size, self.new = batch.effects, batch.rows, 0, 0
 
     def put(self, key: bytes, old: bytes | None, new: bytes | None) -> None:

@@ -1,7 +1,8 @@
 """The committed state that a query reads, from its first read of rows until its end or the end of its next write.
 
 A query reads the live data until the storage is about to change (`storage/read_states`), and then `EarlierData`. Names
-and permissions always come from the live catalog, so a drop, an erasure or a revoked grant still ends the query.
+and permissions always come from the live catalog, so a drop or a revoked grant still ends the query. So does an
+erasure, unless the query writes (`erased_rows`).
 
 Invariant: a read returns the rows of this state, or raises.
 """
@@ -10,9 +11,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NoReturn, Protocol, cast
 
-from rewinddb.model.erasure import ERASURE_LIST
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.erasure import ErasedKeys, erasure_ids, keys_erased_since
+from rewinddb.model.errors import transient_failure
 from rewinddb.reql.context.data import Data, Holder, NewError, RowReader
+from rewinddb.reql.context.erased_rows import UnerasedRows
 from rewinddb.reql.context.forwarding_data import ForwardingData
 from rewinddb.reql.context.profile import untimed
 from rewinddb.reql.context.trace import Trace
@@ -23,6 +25,7 @@ class _Query(Protocol):
 
     data: Data
     profile: Trace | None
+    query: Any
     read_prepared: bool
     resolved: dict[Any, Any]
     state: ReadState | None
@@ -61,7 +64,7 @@ class ReadState:
 
     def read_from(self, rows: RowReader) -> None:
         self.rows = rows
-        self._continue_on(EarlierData(self.live, rows, self._env.resolved))
+        self._continue_on(EarlierData(self.live, rows, self._env.resolved, is_writing=self._env.query is not None))
 
     def fail(self, error: NewError) -> None:
         """Releases the state at once. Further reads raise the error."""
@@ -116,15 +119,16 @@ NEVER_YIELDS: Final = cast(ReadState, object())
 class EarlierData(ForwardingData):
     """Reads rows and counts from a view. `resolved` is `Env.resolved`."""
 
-    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any]) -> None:
+    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any], *, is_writing: bool) -> None:
         super().__init__(live)
-        check = _CatalogCheck(live, rows, resolved)
-        self.get = check.before(rows.get, check.table)
-        self.get_many = check.before(rows.get_many, check.table)
+        check = _CatalogCheck(live, rows, resolved, allows_erasures=is_writing)
+        visible = UnerasedRows(rows, check.erased_keys) if is_writing and live.catalog is not rows.catalog else rows
+        self.get = check.before(visible.get, check.table)
+        self.get_many = check.before(visible.get_many, check.table)
         self.count = check.before(rows.count, check.table)
-        self.scan_rows = check.before(rows.scan_rows, check.table)
-        self.scan_index_chunk = check.before(rows.scan_index_chunk, check.index)
-        self.scan_index_rows = check.before(rows.scan_index_rows, check.index)
+        self.scan_rows = check.before(visible.scan_rows, check.table)
+        self.scan_index_chunk = check.before(visible.scan_index_chunk, check.index)
+        self.scan_index_rows = check.before(visible.scan_index_rows, check.index)
         self.index_ready = partial(_is_ready_in_view, live, rows)
 
 
@@ -139,10 +143,10 @@ def _is_ready_in_view(live: Data, rows: RowReader, index_id: int) -> bool:
 class _CatalogCheck:
     """Refuses the reads of a view that later changes of the catalog have made wrong or forbidden."""
 
-    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any]) -> None:
+    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any], *, allows_erasures: bool) -> None:
         self._live, self._rows, self._resolved = live, rows, resolved
+        self._allows_erasures = allows_erasures
         self._revision = rows.catalog.revision
-        self._erased: tuple[int, set[int]] = self._revision, set()  # table IDs, as of a revision
 
     def before[T](self, read: Callable[..., T], check: Callable[[int], None]) -> Callable[..., T]:
         catalog, revision = self._live.catalog, self._revision
@@ -163,9 +167,9 @@ class _CatalogCheck:
         name = now.name_of(now.tables[table_id])
         # A restore fills a hidden table and then renames it. In this state, that table may still lack rows.
         if table_id not in then.tables or (name in self._resolved and name != then.name_of(then.tables[table_id])):
-            raise ReqlOpFailedError(f"Table `{name}` was created or replaced after the query began.  Run it again.")
-        if table_id in self._erased_tables():
-            raise ReqlOpFailedError(f"Rows of table `{name}` were erased while the query was using it.  Run it again.")
+            raise transient_failure(f"Table `{name}` was created or replaced after the query began.")
+        if not self._allows_erasures and self.erased_keys(table_id):
+            raise transient_failure(f"Rows of table `{name}` were erased while the query was using it.  Run it again.")
 
     def index(self, index_id: int) -> None:
         now = self._live.catalog
@@ -173,13 +177,8 @@ class _CatalogCheck:
             self._live.scan_index_chunk(index_id, b"", b"", 1)  # raises with the index's name
         self.table(now.index_tables[index_id])
 
-    def _erased_tables(self) -> set[int]:
-        now = self._live.catalog
-        if self._erased[0] != now.revision:
-            new = now.documents(ERASURE_LIST.name).keys() - self._rows.catalog.documents(ERASURE_LIST.name).keys()
-            erasures = filter(None, (ERASURE_LIST.get(now, erasure_id) for erasure_id in new))
-            self._erased = now.revision, {table_id for erasure in erasures for table_id, _ in erasure.tables}
-        return self._erased[1]
+    def erased_keys(self, table_id: int) -> ErasedKeys | None:
+        return keys_erased_since(self._rows.catalog.derived(erasure_ids), self._live.catalog, table_id)
 
 
 class _FailedData(ForwardingData):

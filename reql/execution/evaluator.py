@@ -11,6 +11,7 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.model import datum as d
+from rewinddb.model.erasure import erasure_ids
 from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.features import TAGS
@@ -494,6 +495,8 @@ class ReqlEvaluator:
         if shape.writes:
             env.query = query = ClientQuery(*context.client, shape.texts.of(parameters))
             query.connection = context.address
+            if shape.reads_applied_rows:
+                query.known_erasures = self._world.data.catalog.derived(erasure_ids)
             if parameters.__class__ is TaggedParameters:
                 self._world.data.require_feature(TAGS)
                 query.tags = parameters.tags

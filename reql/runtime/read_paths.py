@@ -27,6 +27,7 @@ from rewinddb.model.lazy_row import (
 from rewinddb.reql.runtime.values import Func
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Consumer, Parameter
+from rewinddb.reql.syntax.query_parser import iter_terms
 from rewinddb.reql.syntax.registry import has_trait
 from rewinddb.reql.syntax.traits import NAMES_FIELDS
 
@@ -152,6 +153,8 @@ def _walk(raw: Any, variable: Any, found: list[tuple[Any, ...]], steps: tuple[An
         return
     if term == Term.DATUM:
         return
+    if term == Term.DEFAULT and _has_function(arguments[1:]) and _has_row(arguments[0], variable):
+        raise _ReadsWholeRow  # the function receives the message of an error, which may show the row
     names_fields = has_trait(term, NAMES_FIELDS) and arguments.__class__ is list
     if names_fields and is_row(arguments[0], variable) and len(raw) == 2:
         names = arguments[1:]
@@ -169,6 +172,14 @@ def _walk(raw: Any, variable: Any, found: list[tuple[Any, ...]], steps: tuple[An
     for part in raw[1:]:
         for value in part.values() if part.__class__ is dict else part:
             _walk(value, variable, found)
+
+
+def _has_function(raw: Any) -> bool:
+    return any(term[0] in (Term.FUNC, Term.JAVASCRIPT) for term in iter_terms([Term.MAKE_ARRAY, raw]))
+
+
+def _has_row(raw: Any, variable: Any) -> bool:
+    return any(is_row(term, variable) for term in iter_terms(raw))
 
 
 def _steps_into(term: Any, others: list[Any], steps: tuple[Any, ...]) -> tuple[Any, ...]:

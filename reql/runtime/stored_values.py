@@ -5,14 +5,14 @@ All but grouped data are lazy references: no rows are read until they are needed
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Protocol
 
 from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.errors import THE_TERM, Path, ReqlError
 from rewinddb.model.lazy_row import MIN_LAZY_BYTES, LazyRow, lazy_row
 from rewinddb.model.pacing import MaybeYield, never_yield, paced_sort, stepwise
-from rewinddb.reql.context.env import TableSource
+from rewinddb.reql.context.env import Env, TableSource
 
 
 class Value:
@@ -86,14 +86,33 @@ class TableSlice(Value):
         return f"SELECTION ON table({self.table.name})"
 
 
+class Condition(Protocol):
+    """A test that the rows of a selection have passed. A write repeats it on a row that has changed since."""
+
+    @property
+    def is_deterministic(self) -> bool:
+        """If not, `matches` may read tables and wait."""
+
+    def matches(self, env: Env, row: Any) -> bool: ...
+
+
+type Conditions = tuple[Condition, ...]
+
+
 @dataclass(slots=True, eq=False)
 class Selection(Value):
-    """Rows of one table, which may be written to."""
+    """Rows of one table, which may be written to. `conditions` are all its tests of a row by itself, in order."""
 
     type_label = "SELECTION"
 
     table: Table
     stream: Any
+    conditions: Conditions
+
+    @classmethod
+    def of(cls, table: Table, source: Any) -> Selection:
+        """The rows of a stream that reads the table itself."""
+        return cls(table, source, source.conditions)
 
     def describe(self) -> str:
         return f"SELECTION ON table({self.table.name})"
@@ -105,13 +124,14 @@ class SingleSelection(Value):
     Attributes:
         origin: For `changes`, how the row was found: ("get",), or a description of its slice or stream.
         stored_key: The encoded `key`, if already known.
+        conditions: As for `Selection`. None if the row was named by its key, and so need not exist.
 
     Args:
         find: Loads the row lazily, instead of `text`. Used for the target of a write, and for min and max of an index,
             where the key is also unknown.
     """
 
-    __slots__ = ("_datum", "_find", "_key", "_loaded", "_text", "origin", "stored_key", "table")
+    __slots__ = ("_datum", "_find", "_key", "_loaded", "_text", "conditions", "origin", "stored_key", "table")
     type_label = "SINGLE_SELECTION"
 
     def __init__(
@@ -130,6 +150,7 @@ class SingleSelection(Value):
         self._find = find
         self.stored_key: bytes | None = None
         self.origin = origin
+        self.conditions: Conditions | None = None
 
     @property
     def key(self) -> Any:

@@ -56,6 +56,14 @@ class Operation:
         """Whether it only filters, and a row passes or not regardless of when, and how often, it is tested."""
         return False
 
+    @property
+    def is_deterministic(self) -> bool:
+        """With `matches`, makes a filter a `Condition`."""
+        return self.is_deterministic_filter
+
+    def matches(self, env: Env, row: Any) -> bool:
+        return bool(self.apply(env, [row]))
+
     def step(self, env: Env) -> RowStep | None:
         """Describes it, if it maps each row to one row and has no effects."""
         return None

@@ -9,7 +9,7 @@ from rewinddb.model import datum as d
 from rewinddb.model.errors import ReqlNonExistenceError
 from rewinddb.model.pseudo_binary import binary_bytes, make_binary
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.stored_values import SingleSelection, Table
+from rewinddb.reql.runtime.stored_values import SingleSelection
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_integer
 from rewinddb.reql.streams.row_sources import (
     as_selection,
@@ -62,12 +62,8 @@ def nth(env: Env, value: Any, index: Any) -> Any:
 
 
 def _nth_of_stream(env: Env, value: Any, number: int) -> Any:
-    table: Table | None = None
-    if is_selection(value):
-        selection = as_selection(env, value)
-        table, stream = selection.table, selection.stream
-    else:
-        stream = as_stream(env, value)
+    selection = as_selection(env, value) if is_selection(value) else None
+    stream = as_stream(env, value) if selection is None else selection.stream
     if number < -1:
         fail(f"Cannot use an index < -1 ({number}) on a stream.")
     are_texts = stream.keeps_texts()
@@ -76,10 +72,11 @@ def _nth_of_stream(env: Env, value: Any, number: int) -> Any:
     found, row = _row_at(env, stream, number, are_texts)
     if not found:
         raise ReqlNonExistenceError(f"Index out of bounds: {number}")
-    if table is None:
+    if selection is None:
         return d.loads(row) if are_texts else row
-    text = row if are_texts else d.dumps(row)
-    return SingleSelection(table, None, text, ("nth", value, number))
+    single = SingleSelection(selection.table, None, row if are_texts else d.dumps(row), ("nth", value, number))
+    single.conditions = selection.conditions
+    return single
 
 
 def _row_at(env: Env, stream: Stream, number: int, as_texts: bool) -> tuple[bool, Any]:

@@ -11,7 +11,7 @@ from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlQueryLogicError
 from rewinddb.model.order import hashable_key
 from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.stored_values import Grouped, Selection, Table, TableSlice
+from rewinddb.reql.runtime.stored_values import Condition, Grouped, Selection, Table, TableSlice
 from rewinddb.reql.runtime.values import DATUM_TYPES, as_datum, check_array_size, wrong_kind
 from rewinddb.reql.streams.operations import NO_ROWS, Rows, Terminal
 from rewinddb.reql.streams.parallel_scan import read_all
@@ -340,9 +340,9 @@ def as_selection(env: Env, value: Any) -> Selection:
     if value.__class__ is Selection:
         return value
     if value.__class__ is Table:
-        return Selection(value, slice_stream(env, value))
+        return Selection.of(value, slice_stream(env, value))
     if value.__class__ is TableSlice:
-        return Selection(value.table, slice_stream(env, value))
+        return Selection.of(value.table, slice_stream(env, value))
     raise wrong_kind("SELECTION", value)
 
 
@@ -355,13 +355,18 @@ def is_selection(value: Any) -> bool:
     return isinstance(value, (Selection, Table, TableSlice))
 
 
-def preserve_selection(value: Any, stream: Stream, env: Env) -> Any:
-    """Wraps the result of a filtering term, which stays a selection if its input was one."""
+def preserve_selection(value: Any, stream: Stream, env: Env, condition: Condition | None) -> Any:
+    """Wraps the result of a filtering term, which stays a selection if its input was one.
+
+    `condition` is the term's test of each row. It is None only if there is none, as when rows are chosen by position.
+    """
     if isinstance(value, Selection):
-        return Selection(value.table, stream)
-    if isinstance(value, (Table, TableSlice)):
-        return Selection(value if isinstance(value, Table) else value.table, stream)
-    return materialize_if_array(env, stream)
+        table, conditions = value.table, value.conditions
+    elif isinstance(value, (Table, TableSlice)):
+        table, conditions = value if isinstance(value, Table) else value.table, stream.conditions
+    else:
+        return materialize_if_array(env, stream)
+    return Selection(table, stream, conditions if condition is None else (*conditions, condition))
 
 
 def grouped_value(env: Env, value: Any) -> Grouped | None:

@@ -27,7 +27,7 @@ from rewinddb.reql.runtime.partial_decoding import (
     path_decoder,
 )
 from rewinddb.reql.runtime.read_paths import NO_FIELDS
-from rewinddb.reql.runtime.stored_values import Value
+from rewinddb.reql.runtime.stored_values import Conditions, Value
 from rewinddb.reql.streams.operations import Operation, Rows, reads_of
 from rewinddb.reql.streams.row_edits import edits_of
 from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize
@@ -105,6 +105,11 @@ class Stream(Value):
         """Skips the next rows and returns their count, or None at the end. Only called when `has_texts`."""
         texts = self.source_texts(env)
         return None if texts is None else len(texts)
+
+    @property
+    def conditions(self) -> Conditions:
+        """For a stream that reads a table, what it requires of a row besides its primary key, which never changes."""
+        return ()
 
     @property
     def ends_batch(self) -> bool:

@@ -8,7 +8,7 @@ Invariant: parsing in chunks gives the same result or error as `orjson.loads` on
 """
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +17,7 @@ import orjson
 from rewinddb.model.errors import ReqlClientError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.reql.syntax.dense_json import container_count, is_dense, loads_dense
+from rewinddb.reql.syntax.ids import Term
 
 START: Final = 1
 CONTINUE: Final = 2
@@ -186,3 +187,22 @@ def _decode_items(texts: list[msgspec.Raw], size: int, maybe_yield: Callable[[],
         out += orjson.loads(b"[%b]" % b",".join(texts[at : at + count]))
         maybe_yield()
     return out
+
+
+def iter_terms(raw: Any) -> Iterator[list[Any]]:
+    """Yields all terms of a raw term tree, without descending into literals."""
+    stack = [raw]
+    while stack:
+        raw = stack.pop()
+        if raw.__class__ is dict:
+            stack += raw.values()
+        elif raw.__class__ is list and raw:
+            if raw[0].__class__ is int or raw[0].__class__ is float:
+                yield raw
+                if raw[0] == Term.DATUM:
+                    continue
+            for part in raw[1:]:
+                if part.__class__ is list:
+                    stack += part
+                elif part.__class__ is dict:
+                    stack += part.values()

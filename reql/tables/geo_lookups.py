@@ -17,6 +17,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.geo import geodesy, shapes
 from rewinddb.reql.geo import geometry as geo
 from rewinddb.reql.geo.index import KeyRange, is_single_cell, ranges_of, shapes_of
+from rewinddb.reql.runtime.stored_values import Conditions
 from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.reql.tables.stored_tables import StoredTable
@@ -86,7 +87,7 @@ class IntersectingRows(Stream):
     """The stream of `get_intersecting`. A row appears once for each of its shapes that intersects the geometry."""
 
     __slots__ = ("_chunks", "_found", "geometry", "index", "source")
-    is_stored = True
+    is_stored = is_deterministic = True
 
     def __init__(self, source: StoredTable, index: Index, geometry: Any) -> None:
         super().__init__()
@@ -95,6 +96,14 @@ class IntersectingRows(Stream):
         self.geometry = geometry
         self._chunks: Iterator[Rows] | None = None
         self._found = 0
+
+    @property
+    def conditions(self) -> Conditions:
+        return (self,)
+
+    def matches(self, env: Env, row: Any) -> bool:
+        copies, _ = self.matcher(env.pace)
+        return copies(row, env.pace) > 0
 
     def source_chunk(self, env: Env) -> Rows | None:
         if self._chunks is None:

@@ -17,10 +17,10 @@ from rewinddb.model import order
 from rewinddb.model.constraints import UNIQUE
 from rewinddb.model.cpu_budget import CpuBudget
 from rewinddb.model.datum_types import TIME
+from rewinddb.model.erasure import ErasedKeys
 from rewinddb.model.errors import (
     ReqlError,
     ReqlOpFailedError,
-    ReqlOpIndeterminateError,
     ReqlQueryLogicError,
     ReqlResourceLimitError,
     ReqlRuntimeError,
@@ -44,6 +44,10 @@ from rewinddb.reql.tables.stored_tables import StoredTable
 RowUpdate = Callable[[Any], Any]
 """Maps the old row (None if missing) to the new row (None to delete it)."""
 
+type Selected = tuple[bytes | None, RowUpdate]
+"""The text of the version for which a write was decided, and the update that any other version gets instead."""
+
+MIN_PREFETCH_ROWS: Final = 4  # fewer rows are looked up individually
 MAX_BATCH_ROWS: Final = 500
 MAX_BATCH_BYTES: Final = 4 << 20
 MAX_BATCH_S: Final = 0.02  # bounds expensive functions, since a batch cannot yield until it is proposed
@@ -60,8 +64,25 @@ class MergingUpdate(partial[Any]):
     """A `RowUpdate` that merges its last argument into the row: an object, or a `Func` that returns one."""
 
 
+class RowSkipped(Exception):
+    """Raised by a `RowUpdate` for a row that is no longer selected."""
+
+
 def delete_row(old: Any) -> None:
     """The `RowUpdate` of a deletion."""
+
+
+def merged(env: Env, change: Any, old: Any) -> Any:
+    """Returns a row after an update. There is nothing to do without a row, or without a change."""
+    if old is None or change is None:
+        return old
+    d.check_mergeable(change)
+    return d.merge(old, change, env.fibers.maybe_yield)
+
+
+def update_for(text: bytes | None, update: RowUpdate, selected: Selected | None) -> RowUpdate:
+    """Returns the update for the version of a row that is about to be replaced."""
+    return update if selected is None or selected[0] == text else selected[1]
 
 
 class WriteStats:
@@ -100,6 +121,12 @@ class WriteStats:
         if not self._has_validation_error:
             self._has_validation_error = True
             self.first_error = message
+
+    def add_skipped(self) -> None:
+        """Counts a row that is left alone. As for a missing one, its change shows no value."""
+        self.counts["skipped"] += 1
+        if self.return_changes == ALWAYS_CHANGES:
+            self.add_change({"old_val": None, "new_val": None})
 
     def add_change(self, change: dict[str, Any]) -> None:
         if len(self.changes) < self.limit:
@@ -267,13 +294,39 @@ class RowWriter:
         self._limit = TimeLimit(env.world.seconds)  # that stand-in
         self._reserved = env.data.reservations.rows
         self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
+        self._erased: ErasedKeys | None = None  # see `RowBatch.erased`
+        self._has_read = False  # outside a batch, since the last flush
 
     def require_permission(self) -> None:
         """Raises unless the query's user may write to the table."""
         if self._env.permissions is not None:
             self._env.permissions.require("write", self._source.table.database, self._source.uuid)
 
-    def write(self, key: bytes, update: RowUpdate, attempted: Any = None, is_key_generated: bool = False) -> None:
+    def expect(self, keys: list[bytes]) -> None:
+        """Reads the rows that the next writes will change, if there are several."""
+        if len(keys) >= MIN_PREFETCH_ROWS:
+            self.prefetch(keys)
+            self.read_ahead(keys)
+
+    def read(self, key: bytes) -> bytes | None:
+        """Returns the current version of a row. No batch may be open, and the fiber may yield afterwards."""
+        if self._disk.is_slow:
+            self._prefetch_row(key)
+        self._begin()
+        text = self._env.data.get_pending(self._table_id, key)
+        self._end_batch()
+        self._has_read = True
+        return text
+
+    def write(
+        self,
+        key: bytes,
+        update: RowUpdate,
+        attempted: Any = None,
+        is_key_generated: bool = False,
+        *,
+        selected: Selected | None = None,
+    ) -> None:
         """Writes one row. Errors are counted, not raised, unless the query is atomic.
 
         Only the writers of system tables use `attempted` and `is_key_generated`.
@@ -291,30 +344,29 @@ class RowWriter:
             self._old_text(key) if key in self._pending or self._ahead else env.data.get_pending(self._table_id, key)
         )
         if env.may_be_slow_per_row or (old_text and len(old_text) > LARGE_ROW_BYTES):
-            self._write_yielding(key, update)
+            self._write_yielding(key, update, selected)
             return
         self._limit.until_s = 0.0
         try:
             hook = None if self._hook is None else _cached_hook(env, self._table_id, self._hook)
-            if self._attempt(key, update, old_text, hook):
+            if self._attempt(key, update_for(old_text, update, selected), old_text, hook):
                 return
         except NeedsYield:  # `update` has no side effects, so it can start again
-            self._write_yielding(key, update)
+            self._write_yielding(key, update, selected)
         else:
-            self.write(key, update)
+            self.write(key, update, selected=selected)
 
-    def _write_yielding(self, key: bytes, update: RowUpdate) -> None:
+    def _write_yielding(self, key: bytes, update: RowUpdate, selected: Selected | None) -> None:
         """Computes a row outside a batch, where the fiber may yield. Other writers of the row wait meanwhile."""
         env = self._env
         self._leave_batch()
         with env.data.reservations.holding((self._table_id, key), env.fibers.wait_for):
             while True:
-                self._begin()
-                old_text = env.data.get_pending(self._table_id, key)
-                self._end_batch()
+                old_text = self.read(key)
                 began_s = env.world.seconds()
                 # The cached hook serves all queries, so its variables would not survive a yield.
-                if self._attempt(key, update, old_text, None if self._hook is None else _compile_hook(self._hook)):
+                hook = None if self._hook is None else _compile_hook(self._hook)
+                if self._attempt(key, update_for(old_text, update, selected), old_text, hook):
                     break
                 self._leave_batch()
         # The next row is probably like this one, and should not spend its time limit in vain.
@@ -361,8 +413,12 @@ class RowWriter:
                     return False
                 self._fail(old, error)
                 return True
+            except RowSkipped:
+                return self._skip(key, old_text)
         if self._batch is None and not self._reopen(key, old_text):
             return False
+        if old_text is None and self._erased and key in self._erased:
+            return self._skip(key, old_text)
         try:
             must_wait = has_changed and self.has_unique and self._has_uncached_entries((key, old_text, new_text))
             if has_changed and not must_wait:
@@ -385,26 +441,27 @@ class RowWriter:
             stats.add_change({"old_val": old, "new_val": new})
         return True
 
+    def _skip(self, key: bytes, old_text: bytes | None) -> bool:
+        if self._batch is None and not self._reopen(key, old_text):
+            return False
+        self._stats.add_skipped()
+        return True
+
     def _begin(self) -> RowBatch:
         """Opens a batch and disables fiber switches."""
         env = self._env
         try:
             batch = env.data.writing(self._table_id, env.query)
         except TableDropped:
-            raise self._dropped_error() from None
+            name = f"{self._source.db_name}.{self._source.table.name}"
+            raise ReqlOpFailedError(f"Table `{name}` was dropped or replaced during the query.") from None
         self.require_permission()
-        self._batch, self._pending = batch, batch.rows
+        self._batch, self._pending, self._erased = batch, batch.rows, batch.erased
         if self._uses_hook:
             self._hook = batch.hook
         self._fibers, env.fibers = env.fibers, self._limit
         self._budget = CpuBudget(MAX_BATCH_S, env.world.cpu_seconds)
         return batch
-
-    def _dropped_error(self) -> ReqlError:
-        problem = f"Table `{self._source.db_name}.{self._source.table.name}` was dropped or replaced during the query."
-        if self._env.query.entry:
-            return ReqlOpIndeterminateError(f"{problem}  Some of its writes were made before that.")
-        return ReqlOpFailedError(problem)
 
     def _prefetch_row(self, key: bytes) -> None:
         """Waits for a row that is not cached. No query may wait within a batch, so an open one is committed first."""
@@ -484,7 +541,7 @@ class RowWriter:
                 self._prefetch_row(key)
             batch = self._batch or self._begin()
             old_text = self._old_text(key)
-        if old_text is not None or self._hook is not None:
+        if old_text is not None or self._hook is not None or self._erased:
             return False
         stats = self._stats
         stats.was_used = True
@@ -545,8 +602,11 @@ class RowWriter:
         """
         env, batch = self._env, self._batch
         if batch is None:
-            return
+            if not self._has_read:
+                return
+            batch = self._begin()
         self._end_batch()
+        self._has_read = False
         if is_last:  # applying the write would pin the state
             env.end_state()
         if batch.effects:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.catalog import Table as CatalogTable
-from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.errors import ReqlError, ReqlOpFailedError, ReqlQueryLogicError, transient_failure, wrong_name
 from rewinddb.model.key_splits import Range, split_points, split_range
 from rewinddb.model.keys import bound_key, key_range, prefix_range, primary_key_bytes
 from rewinddb.model.pacing import MaybeYield, never_yield, stepwise
@@ -24,13 +24,14 @@ from rewinddb.reql.planner.plan import Order, RowFilter
 from rewinddb.reql.planner.reads import ALL_KEYS, FirstRowsRead, PlannedRead, RowList
 from rewinddb.reql.planner.scans import PlannedScan, ScanRequest
 from rewinddb.reql.planner.table_indexes import TableIndexes
-from rewinddb.reql.runtime.stored_values import Table, TableSlice
+from rewinddb.reql.runtime.stored_values import Conditions, Table, TableSlice
 from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.row_sources import IteratorStream, chunked
 from rewinddb.reql.streams.stream_base import FIRST_CHUNK, MAX_CHUNK, Stream
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
 from rewinddb.reql.tables.filtered_scans import FilteredScan
+from rewinddb.reql.tables.index_conditions import InIndexRanges, InIndexSlice
 
 FIRST_ENTRIES: Final = 64  # first chunk of an index scan or a bounded range, so that a short one needs no second
 MIN_WANTED: Final = 4  # first chunk of a planned read that may stop early
@@ -128,9 +129,9 @@ class StoredTable:
         """The secondary index of that name, when it can be read."""
         index = self.table.indexes.get(name)
         if index is None:
-            raise ReqlOpFailedError(f"Index `{name}` was not found on table `{self.db_name}.{self.table.name}`.")
+            raise wrong_name(f"Index `{name}` was not found on table `{self.db_name}.{self.table.name}`.")
         if env.resolved.setdefault((self.table.table_id, name), index.index_id) != index.index_id:
-            raise ReqlOpFailedError(
+            raise transient_failure(
                 f"Index `{name}` of table `{self.db_name}.{self.table.name}` was replaced while the query was using it."
             )
         if not env.data.index_ready(index.index_id):
@@ -430,6 +431,10 @@ class IndexScan(RangeScan):
     def scan_id(self) -> tuple[int, int]:
         return self.source.table.table_id, self.index.index_id
 
+    @property
+    def conditions(self) -> Conditions:
+        return (InIndexSlice(self.index, self.part),)
+
     def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
         return next_entry(env, self.index, low, high, reverse)
 
@@ -524,6 +529,10 @@ class IndexLookup(Stream):
         self._ranges = self._key_ranges.copy()  # the remaining ranges
         self._low = self._high = b""  # the remainder of the current range
         self._target_rows = self._limit = FIRST_ENTRIES
+
+    @property
+    def conditions(self) -> Conditions:
+        return (InIndexRanges(self.index, self._key_ranges),)
 
     @property
     def scan(self) -> IndexLookup | None:
@@ -644,6 +653,13 @@ class SystemTableRows(IteratorStream):
 
     def is_exhausted(self) -> bool:
         return self._is_empty
+
+
+def conditions_of_slice(part: TableSlice) -> Conditions:
+    """Returns the `conditions` that the stream of a slice will have."""
+    source = part.table.source
+    index = source.table.indexes.get(part.index or "") if isinstance(source, StoredTable) else None
+    return () if index is None else (InIndexSlice(index, part),)
 
 
 def has_constant_name(node: Node) -> bool:

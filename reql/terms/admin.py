@@ -7,7 +7,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.documents import replace
 from rewinddb.model.effect_types import CreateDatabase, CreateTable, DropDatabase, DropTable
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, wrong_name
 from rewinddb.model.users import SYSTEM_DB_UUID, USERS
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import ADMIN, SYSTEM_DB, apply_grant, require_config, require_config_of_all
@@ -36,13 +36,13 @@ def db_and_name(env: Env, arguments: tuple[Any, ...], optargs: dict[str, Any]) -
 def db_create(env: Env, name: str) -> dict[str, Any]:
     check_name(name, "Database", 0)
     if name == SYSTEM_DB:
-        raise ReqlOpFailedError(f"Database `{name}` already exists.")
+        raise wrong_name(f"Database `{name}` already exists.")
     require_config(env)
     uuid = env.world.new_uuid()
 
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], None]:
         if name in catalog.databases:
-            raise ReqlOpFailedError(f"Database `{name}` already exists.")
+            raise wrong_name(f"Database `{name}` already exists.")
         return [CreateDatabase(uuid, name)], None
 
     env.change_catalog(change)
@@ -58,7 +58,7 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[str, int]]:
         database = catalog.databases.get(name)
         if database is None:
-            raise ReqlOpFailedError(f"Database `{name}` does not exist.")
+            raise wrong_name(f"Database `{name}` does not exist.")
         require_config_of_all(env, database.uuid, [table.uuid for table in database.tables.values()])
         effects: list[Any] = [DropTable(table.table_id) for table in database.tables.values()]
         effects.append(DropDatabase(database.uuid))
@@ -74,7 +74,9 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
 
 @catalog_term(Term.DB_LIST, "db_list", "0", traits=NEEDS_MAIN_PROCESS | INLINABLE)
 def db_list(env: Env) -> list[str]:
-    return _names(env, [*env.data.catalog.databases, SYSTEM_DB])
+    databases, in_state = env.data.catalog.databases, env.state_catalog.databases
+    names = [name for name, one in databases.items() if name in in_state and in_state[name].uuid == one.uuid]
+    return _names(env, [*names, SYSTEM_DB])
 
 
 def _names(env: Env, names: Iterable[str]) -> list[str]:
@@ -113,9 +115,9 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], int]:
         found = catalog.databases_by_uuid.get(database.uuid)
         if found is None:
-            raise ReqlOpFailedError(f"Database `{database.name}` does not exist.")
+            raise wrong_name(f"Database `{database.name}` does not exist.")
         if name in found.tables:
-            raise ReqlOpFailedError(f"Table `{database.name}.{name}` already exists.")
+            raise wrong_name(f"Table `{database.name}.{name}` already exists.")
         layout.check(env.world.system.servers(catalog))
         table_id = allocate_id()
         primary_key = optargs.get("primary_key", "id")
@@ -137,7 +139,7 @@ def table_drop(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         found = catalog.databases_by_uuid.get(database.uuid)
         table: CatalogTable | None = None if found is None else found.tables.get(name)
         if table is None:
-            raise ReqlOpFailedError(f"Table `{database.name}.{name}` does not exist.")
+            raise wrong_name(f"Table `{database.name}.{name}` does not exist.")
         require_config(env, database.uuid, table.uuid)
         return [DropTable(table.table_id)], env.world.system.table_config_row(env, table)
 
@@ -150,8 +152,11 @@ def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
     found = convert_argument(as_db, env, database[0], 0) if database else default_db(env, optargs)
     if found.name == SYSTEM_DB:
         return _names(env, env.world.system.names())
-    stored = env.data.catalog.databases_by_uuid.get(found.uuid)
-    return [] if stored is None else _names(env, stored.tables)
+    live, in_state = env.data.catalog.databases_by_uuid.get(found.uuid), env.state_catalog.databases.get(found.name)
+    if live is None or in_state is None:
+        return []
+    ids_in_state = {name: table.table_id for name, table in in_state.tables.items()}
+    return _names(env, (name for name, table in live.tables.items() if ids_in_state.get(name) == table.table_id))
 
 
 @catalog_term(Term.GRANT, "grant", "2..3", traits=ADMINISTERS)
@@ -174,7 +179,7 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[Any, Any]]:
         document = USERS.get(catalog, user)
         if document is None:
-            raise ReqlOpFailedError(f"User `{user}` not found.")
+            raise wrong_name(f"User `{user}` not found.")
         old = document.permissions.scope_at(target)
         new = apply_grant(old, requested, not target, env.data.require_feature)
         if new == old:

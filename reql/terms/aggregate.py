@@ -35,7 +35,7 @@ from rewinddb.reql.syntax.traits import (
     SIZE_SCALAR,
     SORTS_BY_FIELD,
 )
-from rewinddb.reql.tables.stored_tables import RangeScan, TableScan
+from rewinddb.reql.tables.stored_tables import RangeScan, TableScan, conditions_of_slice
 from rewinddb.reql.terms.fields import ABSENT, each_or, fields_of, func_or_field, subject_of
 from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Predicate
@@ -389,7 +389,9 @@ def _end_of_index(env: Env, table: Table, index: str | None, name: str, sign: in
             raise
         raise ReqlQueryLogicError(f"`{name}` found no entries in the specified index.", path)
 
-    return SingleSelection(table, None, None, ("extreme", part), find)
+    single = SingleSelection(table, None, None, ("extreme", part), find)
+    single.conditions = conditions_of_slice(part)
+    return single
 
 
 # ---- reduce ----------------------------------------------------------------------------------------------------

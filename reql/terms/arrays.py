@@ -202,7 +202,8 @@ def _without(env: Env, value: Any, others: Any) -> Any:
             is_known = True
         return list(compress(rows, map(not_, map(left_out.__contains__, order.hashable_keys(rows, env.pace)))))
 
-    return preserve_selection(value, as_stream(env, value).add(RowOperation("filter", (), apply)), env)
+    operation = RowOperation("filter", (), apply)
+    return preserve_selection(value, as_stream(env, value).add(operation), env, operation)
 
 
 _DIFFERENCE: Final = TermSpec(Term.DIFFERENCE, "difference", 2, 2, grouped="stream", body=_without)

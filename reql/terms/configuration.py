@@ -9,7 +9,7 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.effect_types import AlterTable
-from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError
+from rewinddb.model.errors import NO_LEADER, ReqlOpFailedError, wrong_name
 from rewinddb.model.users import SYSTEM_DB_UUID
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import SYSTEM_DB, require_config, require_config_of_all
@@ -33,7 +33,7 @@ def _system_row(env: Env, table_name: str, key: str, missing_message: str) -> Si
     source: Any = table.source
     text = source.text(env, key)
     if text is None:
-        raise ReqlOpFailedError(missing_message)
+        raise wrong_name(missing_message)
     return SingleSelection(table, key, text, ("get",))
 
 

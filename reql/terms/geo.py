@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Index
-from rewinddb.model.errors import THE_TERM, ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import THE_TERM, ReqlError, wrong_name
 from rewinddb.model.pacing import MaybeYield, never_yield
 from rewinddb.model.pseudo_geometry import validated
 from rewinddb.reql.context.env import Env
@@ -255,7 +255,7 @@ def _index(env: Env, table: Table, name: str, term_name: str) -> tuple[StoredTab
     """The geospatial index of that name."""
     source = table.source
     if not isinstance(source, StoredTable):
-        raise ReqlOpFailedError(f"Index `{name}` was not found on table `{table.db.name}.{table.name}`.")
+        raise wrong_name(f"Index `{name}` was not found on table `{table.db.name}.{table.name}`.")
     index = source.index(env, name)
     if not index.definition.get("geo"):
         fail(f"Index `{name}` is not a geospatial index.  {term_name} can only be used with a geospatial index.")
@@ -276,8 +276,8 @@ def get_intersecting(env: Env, table: Table, geometry: Any, index: str | None = 
     try:
         source, found = _index(env, table, name, "get_intersecting")
     except ReqlError as error:
-        return Selection(table, FailingStream(error))
-    return Selection(table, IntersectingRows(source, found, geometry))
+        return Selection.of(table, FailingStream(error))
+    return Selection.of(table, IntersectingRows(source, found, geometry))
 
 
 @_geo_term(

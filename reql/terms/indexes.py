@@ -12,7 +12,7 @@ from rewinddb.model.constraints import Unique, constraints_of, drop_index_effect
 from rewinddb.model.documents import Number
 from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import CreateIndex, DropIndex, RenameIndex, SetWriteHook
-from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive
+from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlQueryLogicError, UnfitArchive, wrong_name
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.features import UNIQUE_INDEXES
 from rewinddb.model.rethinkdb import function_blob, pretty_query
@@ -132,7 +132,7 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
     def change(catalog: Catalog, allocate_id: Any) -> tuple[list[Any], tuple[CatalogTable, int]]:
         found = _require_table(catalog, table, table_id)
         if name in found.indexes:
-            raise ReqlOpFailedError(f"Index `{name}` already exists on table `{display_name(table)}`.")
+            raise wrong_name(f"Index `{name}` already exists on table `{display_name(table)}`.")
         index_id = allocate_id()
         effects: list[Effect] = [CreateIndex(table_id, index_id, name, definition)]
         if not (source and d.is_ptype(source[0], "BINARY")):  # a copied function says nothing about constraints
@@ -163,7 +163,7 @@ def finish_unique(env: Env, table: CatalogTable, index_id: int) -> None:
 def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:
     found = catalog.tables.get(table_id)
     if found is None:
-        raise ReqlOpFailedError(f"Table `{display_name(table)}` does not exist.")
+        raise wrong_name(f"Table `{display_name(table)}` does not exist.")
     return found
 
 
@@ -176,7 +176,7 @@ def index_drop(env: Env, table: Table, name: Any) -> dict[str, Any]:
         found = _require_table(catalog, table, table_id)
         index = found.indexes.get(name)
         if index is None:
-            raise ReqlOpFailedError(_missing_index_message(table, name))
+            raise wrong_name(_missing_index_message(table, name))
         return _with_warnings(catalog, drop_index_effects(found, index.index_id), {"dropped": 1})
 
     result: dict[str, Any] = env.change_catalog(change)
@@ -209,9 +209,9 @@ def index_rename(env: Env, table: Table, old: str, new: str, overwrite: bool = F
         found = _require_table(catalog, table, table_id)
         indexes = found.indexes
         if old not in indexes and overwrite:
-            raise ReqlOpFailedError(_missing_index_message(table, old))
+            raise wrong_name(_missing_index_message(table, old))
         if old not in indexes or (new in indexes and new != old and not overwrite):
-            raise ReqlOpFailedError(
+            raise wrong_name(
                 f"Index `{old}` does not exist or index `{new}` already exists on table `{display_name(table)}`."
             )
         if old == new:
@@ -257,7 +257,10 @@ def _function_blob(index: Index) -> Any:
 @catalog_term(Term.INDEX_LIST, "sindex_list", "1", takes=(as_table,), traits=NEEDS_MAIN_PROCESS | READS_NO_ROWS)
 def index_list(env: Env, table: Table) -> list[str]:
     source = table.source
-    return sorted(source.table.indexes) if isinstance(source, StoredTable) else []
+    if not isinstance(source, StoredTable):
+        return []
+    in_state = env.state_catalog.index_tables
+    return sorted(name for name, index in source.table.indexes.items() if index.index_id in in_state)
 
 
 def _progress(env: Env, table: CatalogTable, index: Index) -> float | None:
@@ -294,7 +297,7 @@ def _selected_indexes(env: Env, table: Table, names: tuple[str, ...]) -> list[tu
     indexes = {} if current is None else current.indexes
     for name in sorted(set(names)):
         if name not in indexes:
-            raise ReqlOpFailedError(f"Index `{name}` was not found on table `{display_name(table)}`.")
+            raise wrong_name(f"Index `{name}` was not found on table `{display_name(table)}`.")
     return [(current, indexes[name]) for name in sorted(indexes) if current and (not names or name in names)]
 
 

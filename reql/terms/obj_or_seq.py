@@ -68,7 +68,7 @@ from rewinddb.reql.syntax.nodes import (
     producer_path,
 )
 from rewinddb.reql.syntax.output_size import constant_growth, growth_of
-from rewinddb.reql.syntax.registry import ALWAYS, NEVER, TERMS, Converter, fail, has_trait, special
+from rewinddb.reql.syntax.registry import ALWAYS, CONSTANT_NOW, NEVER, TERMS, Converter, fail, has_trait, special
 from rewinddb.reql.syntax.traits import FIRST, NAMES_FIELDS, RETURNS_PARTS
 from rewinddb.reql.terms.filter_placement import add_filter
 from rewinddb.reql.terms.predicates import Presence
@@ -320,8 +320,8 @@ class ObjectTermPlan:
         is_stored = (stream.is_stored or stream.left_input is not None) and not stream.grouped
         if is_stored and not self.is_spread and (presence := Presence.of(env, self.nodes[1:])) is not None:
             operation.presence = presence
-            return preserve_selection(value, add_filter(env, stream, operation, presence), env)
-        return preserve_selection(value, stream.add(operation), env)
+            return preserve_selection(value, add_filter(env, stream, operation, presence), env, operation)
+        return preserve_selection(value, stream.add(operation), env, operation)
 
     @property
     def is_spread(self) -> bool:
@@ -430,6 +430,10 @@ class ForEachObject(Operation):
     def keeps_rows(self) -> bool:  # type: ignore[override]
         """Whether the term is a filter."""
         return self._plan.poly == FILTER
+
+    @property
+    def is_deterministic(self) -> bool:
+        return not self._plan.row_determinism & ~CONSTANT_NOW
 
     @property
     def names(self) -> list[str] | None:

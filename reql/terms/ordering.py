@@ -15,7 +15,7 @@ from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order, Plan
 from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.reql.runtime.partial_decoding import decoder
-from rewinddb.reql.runtime.stored_values import Selection, Table, TableSlice
+from rewinddb.reql.runtime.stored_values import Conditions, Selection, Table, TableSlice
 from rewinddb.reql.runtime.values import as_string, check_array_size
 from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, read_all
@@ -78,10 +78,11 @@ class OrderBy(Node):
         sort_keys = evaluate_sort_keys(env, self.arguments[1:])
         part: TableSlice | None = None
         stream: Stream | None = None
+        conditions: Conditions = ()
         if isinstance(value, (Table, TableSlice)):
             part = value if isinstance(value, TableSlice) else TableSlice(value)
         elif value.__class__ is Selection:
-            part, stream = TableSlice(value.table), value.stream
+            part, stream, conditions = TableSlice(value.table), value.stream, value.conditions
         else:
             stream = ungrouped_stream(env, value)
         if stream is not None and stream.is_exhausted():
@@ -93,11 +94,13 @@ class OrderBy(Node):
             part = self._sorted_part(env, part)
             if not sort_keys:
                 return part
-            stream = IndexedSort(slice_stream(env, part), sort_keys, part.index or "")
+            scan = slice_stream(env, part)
+            stream, conditions = IndexedSort(scan, sort_keys, part.index or ""), scan.conditions
         else:
             if stream is None:
                 assert part is not None
                 stream = slice_stream(env, part)
+                conditions = stream.conditions
             _require_sort_key(sort_keys)
             needed = needed_rows(env, self.consumers or (), may_be_hoisted=self.determinism != NEVER)
             is_strict = env.array_limit < env.world.array_limit  # the query has asked for the error of a large sort
@@ -105,12 +108,12 @@ class OrderBy(Node):
             if isinstance(stream, TableScan) and env.world.plans_filters and not is_strict:
                 if part is not None and needed.is_counted and not stream.steps and all(map(_is_field_name, sort_keys)):
                     Plan((Rule.UNSORTED_COUNT,)).report(env, stream.source)
-                    return Selection(part.table, stream)
+                    return Selection(part.table, stream, conditions)
                 planned = _planned_sort(env, stream, sort_keys, needed)
             count = None if needed.filters or needed.has_steps else needed.limit
             stream = _sort_state(env, stream, sort_keys, count).sort(env, stream) if planned is None else planned
         if part is not None:
-            return Selection(part.table, stream)
+            return Selection(part.table, stream, conditions)
         return [*stream.rows(env)] if stream.is_array or not stream.is_exhausted() else stream
 
     def _sorted_part(self, env: Env, part: TableSlice) -> TableSlice:

@@ -85,7 +85,7 @@ def sample(env: Env, value: Any, count: int) -> Any:
     rng.shuffle(reservoir)
     if are_texts:
         reservoir = list(map(d.loads, reservoir))
-    return reservoir if selection is None else Selection(selection.table, ArrayStream(reservoir))
+    return reservoir if selection is None else Selection(selection.table, ArrayStream(reservoir), selection.conditions)
 
 
 # ---- uuid ------------------------------------------------------------------------------------------------------

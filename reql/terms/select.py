@@ -6,7 +6,14 @@ from functools import partial
 from typing import Any, Final
 
 from rewinddb.model import datum as d
-from rewinddb.model.errors import THE_TERM, Path, ReqlError, ReqlOpFailedError, ReqlQueryLogicError
+from rewinddb.model.errors import (
+    THE_TERM,
+    Path,
+    ReqlError,
+    ReqlQueryLogicError,
+    transient_failure,
+    wrong_name,
+)
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.lazy_row import Test
 from rewinddb.model.pacing import stepwise
@@ -62,7 +69,7 @@ def find_db(env: Env, name: str) -> Db:
         return Db(name, SYSTEM_DB_UUID)
     database = env.data.catalog.databases.get(name)
     if database is None:
-        raise ReqlOpFailedError(f"Database `{name}` does not exist.")
+        raise wrong_name(f"Database `{name}` does not exist.")
     return Db(name, database.uuid)
 
 
@@ -162,7 +169,7 @@ def _same_table(first: Table, found: Table) -> Table:
     """Returns `found`, unless it has taken the name of the table with which the query began."""
     assert isinstance(found.source, StoredTable) and isinstance(first.source, StoredTable)
     if found.source.table.table_id != first.source.table.table_id:
-        raise ReqlOpFailedError(f"Table `{_qualified_name(found)}` was replaced while the query was using it.")
+        raise transient_failure(f"Table `{_qualified_name(found)}` was replaced while the query was using it.")
     return found
 
 
@@ -179,7 +186,7 @@ def find_table(env: Env, database: Db, name: str, identifier_format: str = "name
         found = None if stored is None else stored.tables.get(name)
         if found is not None:
             return Table(database, name, StoredTable(found, database.name, env.world.traffic(found.table_id)))
-    raise ReqlOpFailedError(f"Table `{database.name}.{name}` does not exist.")
+    raise wrong_name(f"Table `{database.name}.{name}` does not exist.")
 
 
 _FROM_GET: Final = ("get",)
@@ -262,7 +269,7 @@ def get_all(env: Env, table: Table, *keys: Any, index: str | None = None) -> Sel
             fail("Cannot use a geospatial index with `get_all`. Use `get_intersecting` instead.", at)
         if key is None:
             fail_non_existence("Keys cannot be NULL.", at)
-    return Selection(table, table.source.get_all(env, table, list(keys), index))
+    return Selection.of(table, table.source.get_all(env, table, list(keys), index))
 
 
 def open_bound(optargs: dict[str, Any], name: str, default: bool) -> bool:

@@ -309,8 +309,9 @@ def _filter(env: Env, value: Any, condition: Any, nodes: Sequence[Node], path: P
         if predicate.keeps_all_objects and isinstance(stream, RangeScan) and stream.is_plannable(env):
             Plan((Rule.EMPTY_FILTER,)).report(env, stream.source)
             stream.path = path
-            return preserve_selection(value, stream, env)
-        return preserve_selection(value, add_filter(env, stream, Filter(predicate, path, default_func), predicate), env)
+            return preserve_selection(value, stream, env, condition=None)
+        operation = Filter(predicate, path, default_func)
+        return preserve_selection(value, add_filter(env, stream, operation, predicate), env, operation)
     except ReqlError as error:
         if error.path is None:
             error.path = producer_path(env, nodes[0]) if nodes and error.at == 0 else path

@@ -6,7 +6,7 @@ Skipped rows of a stored table are never decoded.
 from typing import Any, Final
 
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.runtime.stored_values import SingleSelection, Value
+from rewinddb.reql.runtime.stored_values import Conditions, SingleSelection, Value
 from rewinddb.reql.runtime.values import as_integer
 from rewinddb.reql.streams.operations import Rows
 from rewinddb.reql.streams.positional_access import as_small_integer, nth, slice_datum
@@ -38,6 +38,10 @@ class SliceStream(Stream):
             self._texts_of = inner._texts_of
         if right is not None:
             inner.expect_output(right)
+
+    @property
+    def conditions(self) -> Conditions:
+        return self.inner.conditions
 
     def expect(self, rows: int) -> None:
         last = self.left + rows
@@ -96,7 +100,7 @@ def nth_(env: Env, value: Any, index: Any) -> Any:
 
 def _slice_stream(env: Env, value: Any, left: int, right: int | None) -> Any:
     stream = ungrouped_stream(env, value)
-    return preserve_selection(value, SliceStream(stream, left, right), env)
+    return preserve_selection(value, SliceStream(stream, left, right), env, condition=None)
 
 
 @term(Term.SLICE, "slice", "2..3", takes=(None, as_integer), optargs=BOUNDS, traits=_SUBSEQUENCE, lifts=ALL)
@@ -142,4 +146,4 @@ def limit(env: Env, value: Any, count: int) -> Any:
     stream = ungrouped_stream(env, value)
     if count < 0:
         fail(f"LIMIT takes a non-negative argument (got {count})")
-    return preserve_selection(value, SliceStream(stream, 0, count), env)
+    return preserve_selection(value, SliceStream(stream, 0, count), env, condition=None)

@@ -1,5 +1,6 @@
 """Write terms: insert, update, replace, delete and sync (terms/writes.cc, rewrites.cc, val.cc)."""
 
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -19,7 +20,7 @@ from rewinddb.reql.context.atomic import abort_if_atomic, all_or_abort
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.permissions import require_config, require_table
 from rewinddb.reql.runtime.partial_decoding import decode_all, decoder
-from rewinddb.reql.runtime.stored_values import Grouped, SingleSelection, Table
+from rewinddb.reql.runtime.stored_values import Grouped, Selection, SingleSelection, Table
 from rewinddb.reql.runtime.values import (
     DATUM_TYPES,
     Func,
@@ -39,15 +40,17 @@ from rewinddb.reql.syntax.traits import ADMINISTERS, PICKS_FIELDS, WRITES_ROWS
 from rewinddb.reql.tables.row_writer import (
     ALWAYS_CHANGES,
     CHANGES,
+    MIN_PREFETCH_ROWS,
     NO_CHANGES,
     MergingUpdate,
     RowWriter,
     WriteStats,
-    check_new_row,
     delete_row,
+    merged,
 )
+from rewinddb.reql.tables.selection_write import SelectionWrite
 from rewinddb.reql.tables.single_row_write import change_runner, insert_runner
-from rewinddb.reql.tables.write_input import write_chunks
+from rewinddb.reql.tables.write_input import SelectedRow, inserted_chunks, selected_chunks
 from rewinddb.reql.terms.control import spread_args
 from rewinddb.reql.terms.select import make_get_lazy
 
@@ -123,9 +126,10 @@ def insert(env: Env, table: Table, documents: Any, **optargs: Any) -> dict[str, 
     else:
         stream = ungrouped_stream(env, documents, 1)
         with all_or_abort(env):
-            for rows in write_chunks(env, stream):
+            for rows, is_last in inserted_chunks(env, stream):
                 insertion.add_all(rows)
-                insertion.flush()
+                if not is_last:
+                    insertion.flush()
     return insertion.finish()
 
 
@@ -154,9 +158,6 @@ def _check_hook_use(env: Env, table: Table, optargs: dict[str, Any]) -> None:
     """Bypassing a table's write hook requires config permission."""
     if optargs.get("ignore_write_hook", False):
         require_config(env, table.db.uuid, table.source.uuid)
-
-
-MIN_PREFETCH_ROWS: Final = 4  # fewer rows are looked up individually
 
 
 class _Insertion:
@@ -346,7 +347,8 @@ def _change_term(id: Term, name: str, args: str, make_rule: Any, traits: int = 0
                         "Could not prove argument deterministic.  Maybe you want to use the non_atomic flag?", path
                     )
                 rule = _rule_of(env, nodes[1], make_rule, id)
-                if id is Term.UPDATE or nodes[1].term == Term.FUNC:  # otherwise it was evaluated once for all rows
+                is_lazy = id is Term.UPDATE and nodes[1].term != Term.DATUM
+                if is_lazy or nodes[1].term == Term.FUNC:  # otherwise it was evaluated once for all rows
                     determinism = nodes[1].determinism
             else:
                 rule = make_rule(None)
@@ -393,15 +395,8 @@ def _rule_of(env: Env, node: Node, make_rule: Any, id: Term) -> Any:
     if node.term == Term.DATUM:
         value = node.run(env)
         if value.__class__ is dict:  # the common case needs no function wrapper
-            return MergingUpdate(_updated, env, value) if id is Term.UPDATE else lambda old: value
+            return MergingUpdate(merged, env, value) if id is Term.UPDATE else lambda old: value
     return make_rule(_change_function(env, node, is_lazy=id is Term.UPDATE))
-
-
-def _updated(env: Env, change: Any, old: Any) -> Any:
-    if old is None:
-        return None
-    d.check_mergeable(change)
-    return d.merge(old, change, env.fibers.maybe_yield)
 
 
 def _change_function(env: Env, node: Node, is_lazy: bool) -> Func:
@@ -434,92 +429,47 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
         durability = optargs.get("durability")
         use_hook = not optargs.get("ignore_write_hook", False)
     stats = WriteStats(return_changes, env.array_limit)
+    is_deterministic = not determinism & ~CONSTANT_NOW
     if target.__class__ is SingleSelection:
         if optargs:
             _check_hook_use(env, target.table, optargs)
             stats.needs_datums &= not env.may_defer_response  # then the result is only sent to the client
         writer = writer_for(env, target.table, durability, stats, use_hook)
         writer.require_permission()
-        primary_key = target.table.source.primary_key
         key = target.stored_key or primary_key_bytes(target.key)
-        if determinism & ~CONSTANT_NOW:
-            _change_rows(env, writer, primary_key, [(key, target.datum())], rule, determinism, stats, is_last=True)
-        else:
+        if is_deterministic and target.conditions is None:  # nothing rests on an earlier version of the row
             writer.write(key, rule)
             writer.flush(is_last=True)
-        return stats.result()
-    try:
-        selection = as_selection(env, target)
-    except ReqlError as error:
-        if error.at != THE_TERM:
-            error.at = 0
-        raise
-    _check_hook_use(env, selection.table, optargs)
-    writer = writer_for(env, selection.table, durability, stats, use_hook)
-    primary_key = selection.table.source.primary_key
-    function_reads = bool(determinism & ~CONSTANT_NOW)
-    if not function_reads:
-        selection.stream.terminal_reads = frozenset({primary_key})  # the writer reads each row again
-        if rule is not delete_row and not isinstance(rule, MergingUpdate):
-            rule = partial(_replace_if_present, rule)
+            return stats.result()
+        write = SelectionWrite(env, writer, stats, target.table.source.primary_key, target.conditions)
+        chunks: Iterable[tuple[list[SelectedRow], bool]] = [([(key, target.text())], True)]
+    else:
+        selection = _as_target(env, target)
+        _check_hook_use(env, selection.table, optargs)
+        writer = writer_for(env, selection.table, durability, stats, use_hook)
+        primary_key = selection.table.source.primary_key
+        write = SelectionWrite(env, writer, stats, primary_key, selection.conditions)
+        chunks = selected_chunks(env, selection.stream, primary_key, write.may_read_tables or not is_deterministic)
+    apply = write.apply if is_deterministic else write.apply_non_atomic
     with all_or_abort(env):
-        for rows in write_chunks(env, selection.stream, function_reads):
-            keyed = [(primary_key_bytes(row[primary_key]), row) for row in rows]
-            _change_rows(env, writer, primary_key, keyed, rule, determinism, stats)
+        for rows, is_last in chunks:
+            apply(rule, rows, is_last)
     if env.may_defer_response and env.query.on_last_write is not None:
         env.query.on_last_write()
     return stats.result()
 
 
-def _change_rows(
-    env: Env,
-    writer: Any,
-    primary_key: str,
-    rows: list[tuple[bytes, Any]],
-    rule: Any,
-    determinism: int,
-    stats: WriteStats,
-    is_last: bool = False,
-) -> None:
-    """Applies the rule to the rows and commits (table_t::batched_replace).
-
-    A nondeterministic rule is evaluated in advance on the rows as read, and its results are inserted. It can delete or
-    skip a row only in an atomic query, where the row cannot have changed since.
-    """
-    if determinism & ~CONSTANT_NOW:
-        decided = []
-        for key, row in rows:
-            try:
-                new = rule(row)
-                if new is not None or not env.is_atomic:
-                    check_new_row(primary_key, key, row, new, env.pace)
-                decided.append((key, new))
-            except ReqlRuntimeError as error:
-                abort_if_atomic(env, error)
-                stats.was_used = True
-                stats.add_error(error.format_message(env.pace) if stats.needs_message else "")
-        for key, new in decided:
-            writer.write(key, lambda old, new=new: new, new)
-            if writer.is_full:
-                writer.flush()
-    else:
-        if len(rows) >= MIN_PREFETCH_ROWS and writer.__class__ is RowWriter:
-            writer.prefetch(keys := [key for key, _ in rows])
-            writer.read_ahead(keys)
-        for key, _ in rows:
-            writer.write(key, rule)
-            if writer.is_full:
-                writer.flush()
-    writer.flush(is_last)
+def _as_target(env: Env, value: Any) -> Selection:
+    try:
+        return as_selection(env, value)
+    except ReqlError as error:
+        if error.at != THE_TERM:
+            error.at = 0
+        raise
 
 
 def _replace_rule(function: Func) -> Any:
     return function.datum
-
-
-def _replace_if_present(rule: Any, old: Any) -> Any:
-    """Skips a row that was deleted after it had been selected, as an update does."""
-    return None if old is None else rule(old)
 
 
 def _update_rule(function: Func) -> Any:
@@ -527,13 +477,7 @@ def _update_rule(function: Func) -> Any:
 
 
 def _updated_by(function: Func, old: Any) -> Any:
-    if old is None:
-        return None
-    change = function.datum(old)
-    if change is None:
-        return old
-    d.check_mergeable(change)
-    return d.merge(old, change, function.env.fibers.maybe_yield)
+    return None if old is None else merged(function.env, function.datum(old), old)
 
 
 def _delete_rule(function: None) -> Any:

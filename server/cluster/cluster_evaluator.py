@@ -12,7 +12,7 @@ from typing import Any, Final
 from rewinddb.consensus.core import Role
 from rewinddb.consensus.messages import UNLIMITED
 from rewinddb.consensus.node import Node
-from rewinddb.model.errors import NotLeader, ReqlOpIndeterminateError
+from rewinddb.model.errors import NotLeader
 from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import accepts_outdated, opens_feed, rewrite_for_any_member, root_has_trait
 from rewinddb.reql.context.noreply_order import Connection, connection_of
@@ -76,10 +76,7 @@ class ClusterEvaluator:
         try:
             return self._start(body, context)
         except NotLeader:
-            if fiber in self._writers:
-                raise ReqlOpIndeterminateError(
-                    "Leadership was lost after a part of this query was done.  The rest was not done."
-                ) from None
+            assert fiber not in self._writers  # see `reql/context/failures`
             while self._admission.is_held and self._leads.can_serve:  # a hold may outlast the wait for a leader
                 self._fibers.sleep(RETRY_INTERVAL_S)
             if not opens_feed(body):

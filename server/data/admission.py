@@ -24,7 +24,7 @@ from twisted.internet.task import deferLater
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, Kind
 from rewinddb.model.effect_types import RawEffect, SystemEffect
-from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.server.data.leadership import not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, ReplicatedLog
 
@@ -97,15 +97,9 @@ class WriteAdmission:
         """Raises unless the current fiber may propose these effects. After NotLeader, its query is retried."""
         if self.is_open and self._log.can_serve and not self.read_only:
             return
-        has_written = self._fibers.current in self._writers
         for reason, writable_collections in self._refusals.values():
-            if ignores_refusals or _changes_only(writable_collections, effects):
-                continue
-            # A client may safely repeat a query that has "failed". After an update has incremented half of its rows,
-            # that would increment them twice.
-            if has_written:
-                raise ReqlOpIndeterminateError(f"{reason}  The query's earlier writes remain applied.")
-            raise ReqlOpFailedError(reason)
+            if not ignores_refusals and not _changes_only(writable_collections, effects):
+                raise ReqlOpFailedError(reason)
         # The rest concerns only the leader: a follower with a full disk forwards the write instead of failing it.
         if not self._log.can_serve:
             raise not_leader_error()
@@ -115,7 +109,7 @@ class WriteAdmission:
         if self._shortage and self._shortage_level.refuses(effects):
             raise ReqlOpFailedError(self._shortage)
         for hold in self._holds:
-            if not hold.admits(effects, has_written):
+            if not hold.admits(effects, has_written=self._fibers.current in self._writers):
                 raise not_leader_error()
 
     def check_read_only(self, effects: Iterable[RawEffect]) -> None:

@@ -24,6 +24,7 @@ from typing import Protocol
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, written_tables
 from rewinddb.model.effect_types import DeleteRow, PutRows, RowEffect
+from rewinddb.model.erasure import keys_erased_since
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
@@ -88,6 +89,8 @@ class CommitGate:
         if prepare is not None or self._reserved or (table is not None and not self._is_unconstrained(table.options)):
             self._wait(table_id, prepare)
         self._open = batch = GatedBatch(self, table_id, self._row_check(table_id), query)
+        if query is not None and query.known_erasures is not None:
+            batch.erased = keys_erased_since(query.known_erasures, self.pending.catalog, table_id)
         return batch
 
     def _wait(self, table_id: int, prepare: Callable[[], object] | None) -> None:
@@ -130,6 +133,8 @@ class CommitGate:
         except ReqlOpFailedError:
             raise WriteDeclined from None
         if self.pending.catalog.tables[table_id].write_hook is not None:
+            raise WriteDeclined
+        if query.known_erasures is not None and keys_erased_since(query.known_erasures, self.pending.catalog, table_id):
             raise WriteDeclined
         if table_id in self._reserved or (check is not None and check.claim(key, old, new) is not None):
             raise WriteDeclined

@@ -18,7 +18,7 @@ from typing import Any, Final
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock, MonotonicSeconds
 from rewinddb.model.effect import Effect, written_tables
-from rewinddb.model.errors import NotLeader, ReqlError, ReqlOpFailedError
+from rewinddb.model.errors import NotLeader, ReqlError, transient_failure
 from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.origin import WritingQuery
@@ -136,7 +136,7 @@ class Transactions:
         finally:
             self._release(run)
         self.counters.aborts += 1
-        raise ReqlOpFailedError(
+        raise transient_failure(
             f"The atomic query conflicted with other writes in all {MAX_ATTEMPTS} attempts.  "
             "Nothing was written; run it again."
         )

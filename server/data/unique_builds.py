@@ -21,7 +21,7 @@ from twisted.python.failure import Failure
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.constraints import Unique, all_constraints, constraints_of, drop_index_effects, indexes_by_id
 from rewinddb.model.effect import Effect
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import Cause, ReqlOpFailedError
 from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
@@ -66,7 +66,7 @@ class UniqueBuilds:
                 examples = find_duplicates(view, index_id, self._fibers.maybe_yield)
             if examples:
                 name = data.change_catalog(partial(self._withdraw, table_id, request), query)
-                raise ReqlOpFailedError(duplicates_message(name, examples if may_read else []))
+                raise ReqlOpFailedError(duplicates_message(name, examples if may_read else [])).caused_by(Cause.QUERY)
             data.change_catalog(partial(self._advance, table_id, request, "ready"), query)
         finally:
             self._running -= Counter([index_id])

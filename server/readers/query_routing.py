@@ -5,9 +5,10 @@ When in doubt, the server runs the query. It is forwarded whole, before any of i
 
 from typing import Any, Final
 
-from rewinddb.proxy.query_analysis import BEYOND_READS, iter_terms, root_has_trait
+from rewinddb.proxy.query_analysis import BEYOND_READS, root_has_trait
 from rewinddb.reql.context.permissions import SYSTEM_DB
 from rewinddb.reql.syntax.ids import Term
+from rewinddb.reql.syntax.query_parser import iter_terms
 from rewinddb.reql.terms import has_trait
 from rewinddb.reql.terms.live import is_live
 

@@ -14,14 +14,13 @@ import msgspec
 from rewinddb.model.errors import NotLeader, ReqlError
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.proxy.forward_protocol import LinkLost
-from rewinddb.proxy.query_analysis import iter_terms
 from rewinddb.reql.context.env import World
 from rewinddb.reql.context.profile import is_profile_requested
 from rewinddb.reql.context.responses import DeferredResponse, QueryContext, Response
 from rewinddb.reql.execution.evaluator import ReqlEvaluator
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, PartDone, PartScan
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.query_parser import parse_query
+from rewinddb.reql.syntax.query_parser import iter_terms, parse_query
 from rewinddb.reql.syntax.registry import NEVER, TERMS
 from rewinddb.server.readers.messages import READER, ScanPartRequest, ScanPartResult
 from rewinddb.server.readers.parallel_scan import PART_S, ScanSplitter, ScanWorker

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from typing import Any, Final
 
+from rewinddb.model import datum as d
 from rewinddb.model import order
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog_changes import CHANGED, CREATED, DROPPED
@@ -18,7 +19,7 @@ from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError, ReqlRu
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, WriteStats, check_row
+from rewinddb.reql.tables.row_writer import ALWAYS_CHANGES, RowSkipped, Selected, WriteStats, check_row, update_for
 from rewinddb.server.system_tables.table import (
     NeedsPreparation,
     RowChange,
@@ -52,13 +53,29 @@ class SystemTableWriter:
         self._source.require(self._env, "read")
         self._source.require(self._env, "write")
 
-    def write(self, key: bytes, decide: ComputeRow, offered: Any = None, is_key_generated: bool = False) -> None:
+    def expect(self, keys: list[bytes]) -> None:
+        """Does nothing: each row is computed when it is needed."""
+
+    def read(self, key: bytes) -> bytes | None:
+        """Returns the current version of a row."""
+        self.require_permission()
+        return _text_of(self._source.row(self._env, key_from_bytes(key)))
+
+    def write(
+        self,
+        key: bytes,
+        decide: ComputeRow,
+        offered: Any = None,
+        is_key_generated: bool = False,
+        *,
+        selected: Selected | None = None,
+    ) -> None:
         """Computes and writes one row. Errors are counted in the result, except permission errors."""
         self.require_permission()
         stats = self._stats
         stats.was_used = True
         find = self._source.row if offered is None else self._source.conflicting_row
-        attempt = _RowWrite(self, find, key, decide, is_key_generated)
+        attempt = _RowWrite(self, find, key, decide, is_key_generated, selected)
         try:
             if self._source.definition.changes_catalog:
                 stats.warnings += self._change_catalog(attempt)
@@ -69,6 +86,9 @@ class SystemTableWriter:
                 attempt.result = attempt.change.after()
         except ReqlPermissionError:
             raise
+        except RowSkipped:
+            stats.add_skipped()
+            return
         except ReqlRuntimeError as error:
             stats.add_error(error.message)
             if stats.return_changes == ALWAYS_CHANGES:
@@ -78,6 +98,8 @@ class SystemTableWriter:
         old, new, result = attempt.old, attempt.new, attempt.result
         outcome = _outcome(old, None if result is None else new)
         stats.counts[outcome] += 1
+        if outcome in _CHANGES:
+            self._env.query.has_acted = True
         if self._source.definition.is_audited and outcome in _CHANGES:
             self._source.audit(self._env, (_CHANGES[outcome], self._source.name, str(key_from_bytes(key))))
         if stats.return_changes == ALWAYS_CHANGES or (stats.return_changes and not order.equal(old, new)):
@@ -113,6 +135,7 @@ class _RowWrite:
     key: bytes
     decide: ComputeRow
     is_key_generated: bool
+    selected: Selected | None
 
     def __post_init__(self) -> None:
         self._datum = key_from_bytes(self.key)
@@ -127,7 +150,8 @@ class _RowWrite:
         writer = self.writer
         env, source = writer._env, writer._source
         self.old = old = self.find(env, self._datum)
-        self.new = new = self.decide(old)
+        decide = self.decide if self.selected is None else update_for(_text_of(old), self.decide, self.selected)
+        self.new = new = decide(old)
         if new is not None:
             check_row(source.primary_key, self.key, old, new)
         self.change = change = RowChange(
@@ -160,6 +184,10 @@ class WritableSystemTableSource(SystemTableSource):
 
     def writer(self, env: Env, stats: WriteStats) -> SystemTableWriter:
         return SystemTableWriter(env, stats, self, self._identifier_format)
+
+
+def _text_of(row: Row | None) -> bytes | None:
+    return None if row is None else d.dumps(row)
 
 
 def _outcome(old: Any, new: Any) -> str:

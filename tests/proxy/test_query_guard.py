@@ -9,7 +9,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.model import order
-from rewinddb.model.errors import ReqlError, ReqlOpIndeterminateError, ReqlResourceLimitError
+from rewinddb.model.errors import Cause, ReqlError, ReqlResourceLimitError
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, QueryGuard
 from rewinddb.reql.execution import evaluator
@@ -198,11 +198,7 @@ def test_write_waiting_for_its_commit_is_not_aborted(bench: Bench, caplog: pytes
     assert not caplog.records
 
 
-def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
-    bench.guard = QueryGuard(
-        bench.pool, bench.memory, lambda item: item.name, lambda: bench.thread_s, has_written=lambda fiber: True
-    )
-
+def test_abort_is_a_failure_that_the_server_causes(bench: Bench) -> None:
     def take() -> None:
         bench.memory.used += 120 * MIN_VICTIM_BYTES
         bench.signal()
@@ -210,10 +206,7 @@ def test_abort_after_a_write_is_indeterminate(bench: Bench) -> None:
     bench.run(evaluating(take), "memory")
     bench.memory.used = 0
     bench.run(evaluating(lambda: [bench.signal() for _ in range(SIGNALS_PER_STEP + 1)]), "time")
-    assert [(name, type(error)) for name, error in bench.ended] == [
-        ("memory", ReqlOpIndeterminateError),
-        ("time", ReqlOpIndeterminateError),
-    ]
+    assert [(name, error.cause) for name, error in bench.ended] == [("memory", Cause.SERVER), ("time", Cause.SERVER)]
 
 
 def allocating(bench: Bench) -> Any:

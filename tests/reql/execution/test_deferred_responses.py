@@ -41,9 +41,10 @@ T, U = r.table("t"), r.table("u")
         T.get(1).replace({"id": 1}),
         T.get(1).delete(),
         T.insert(U.get(1).merge({"id": 9})),
+        T.update({"n": 5}),
     ],
 )
-def test_single_row_write_is_deferred(is_deferred, query):
+def test_last_write_is_deferred(is_deferred, query):
     assert is_deferred(query)
 
 
@@ -51,7 +52,7 @@ def test_single_row_write_is_deferred(is_deferred, query):
     "query",
     [
         T.get(1),
-        T.update({"n": 5}),  # the last batch is not known in advance
+        T.insert(r.range(10, 600).map({"id": r.row})),  # a failure of its last entry has to be indeterminate
         T.get(1).update({"n": 2})["replaced"],
         r.table(r.do(U.insert({"id": 7}), "t")).insert({"id": 5}),
         r.table(r.do(U.get(1).delete(), "t")).get(1).update({"n": 7}),

@@ -136,3 +136,26 @@ def test_few_large_rows_of_changing_shapes_are_decoded_in_part():
         for second in rows:
             expected = [{name: row[name] for name in row if name == "n"} for row in (first, second)]
             assert decode([orjson.dumps(first), orjson.dumps(second)]) == expected
+
+
+def message(row):
+    return row["opt"].default(lambda text: text)
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        lambda rows: rows.map(message).coerce_to("array"),
+        lambda rows: rows.map(lambda row: row["b"]["none"].default(r.branch(True, r.expr(lambda text: text), 0))),
+        lambda rows: rows.filter(lambda row: message(row).coerce_to("string").match('"id"')).count(),
+        lambda rows: rows.group(message).count().ungroup(),
+        lambda rows: rows.order_by(message, "id")["id"],
+        lambda rows: rows.concat_map(lambda row: [message(row)]),
+        lambda rows: rows.map(lambda row: row["opt"]).coerce_to("array").default(lambda text: text),
+        lambda rows: rows.skip(300).map(lambda row: row["opt"]).reduce(lambda a, b: a + b).default(lambda text: text),
+        lambda rows: rows.skip(300).fold(0, lambda total, row: total + row["opt"]).default(lambda text: text),
+        lambda rows: rows.inner_join([1], lambda row, one: message(row).coerce_to("string").match('"id"')).count(),
+    ],
+)
+def test_message_that_default_receives_shows_the_whole_row(run, t, query):
+    assert run(query(t)) == run(query(r.expr(ROWS)))

@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.model import pacing
-from rewinddb.model.errors import ReqlOpFailedError
+from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError
 from tests.reql.conftest import SmallWorld
 
 ROWS = 600
@@ -95,7 +95,7 @@ def test_scan_continues_after_renames():
 
 def test_writes_of_one_query_do_not_go_to_two_tables():
     copy = r.table("other").for_each(lambda row: T.insert({"id": row["id"] + ROWS}))
-    with pytest.raises(ReqlOpFailedError):
+    with pytest.raises(ReqlOpIndeterminateError, match="was replaced"):
         run_with_change(make_world(), copy, CHANGES["swap"], at_yield=50)
 
 

@@ -9,7 +9,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlQueryLogicError
 from rewinddb.server.data import unique
 from rewinddb.storage.long_keys import MAX_KEY_BYTES
-from tests.server.data.test_transactions import Server
+from tests.stepping_kit import Server
 
 T = r.table("t")
 LONG = "x" * (2 * MAX_KEY_BYTES)

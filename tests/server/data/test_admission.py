@@ -6,7 +6,7 @@ import pytest
 
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW
 from rewinddb.model.effect_types import DropDatabase, PutSystem
-from rewinddb.model.errors import NotLeader, ReqlOpFailedError, ReqlOpIndeterminateError
+from rewinddb.model.errors import NotLeader, ReqlOpFailedError
 from rewinddb.server.data.admission import WriteHold
 from tests.commit_kit import commit, promise
 from tests.server.data.replica_fakes import ROW, Run, make_fake_replica
@@ -43,7 +43,7 @@ def test_refusal_follows_the_admitted_writes_and_spares_its_collections():
     log.fibers.current = "writer"
     promise(replica, ROW, "hard")
     replica.admission.set_refusal("fence", "Demoted.", ["vaults"])
-    with pytest.raises(ReqlOpIndeterminateError):
+    with pytest.raises(ReqlOpFailedError, match="Demoted"):
         promise(replica, ROW, "hard")
     log.fibers.current = "another"
     assert len(log.entries) == 1

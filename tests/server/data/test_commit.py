@@ -13,7 +13,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.reql.context.commit import TableDropped
 from rewinddb.reql.context.row_check import ConstraintViolation
-from tests.server.data.test_transactions import Server
+from tests.stepping_kit import Server
 
 T = r.table("t")
 KEY, ROW = primary_key_bytes(7), b'{"id":7,"n":0}'

@@ -10,7 +10,7 @@ from rewinddb.reql.context.disk import NO_DISK
 from rewinddb.server.cluster.new_log import copy_effects
 from rewinddb.server.data import expiry
 from rewinddb.server.data.expiry import RowExpiry, paused_issues
-from tests.server.data.test_transactions import Server
+from tests.stepping_kit import Server
 
 T = r.table("t")
 START = {"expiry": {"index": "at"}}

@@ -9,7 +9,7 @@ from rethinkdb import r
 from rewinddb.model.effect import PUT_ROW
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.reql.context.responses import Interrupted
-from tests.server.data.test_transactions import Server, T
+from tests.stepping_kit import Server, T
 
 KEYS = 3
 

@@ -7,7 +7,7 @@ from twisted.internet.defer import Deferred
 from twisted.internet.task import Clock
 
 from rewinddb.server.integrity.service import IntegrityService
-from tests.server.data.test_transactions import Server
+from tests.stepping_kit import Server
 
 
 def test_node_pauses_for_a_drop_only_after_the_writes_in_progress():
