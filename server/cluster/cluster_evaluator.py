@@ -15,6 +15,7 @@ from rewinddb.consensus.node import Node
 from rewinddb.model.errors import NotLeader
 from rewinddb.proxy.forward_protocol import RETRY_INTERVAL_S
 from rewinddb.proxy.query_analysis import accepts_outdated, opens_feed, rewrite_for_any_member, root_has_trait
+from rewinddb.reql.context.failures import after_writes
 from rewinddb.reql.context.noreply_order import Connection, connection_of
 from rewinddb.reql.context.responses import DeferredResponse, DoneCallback, Evaluator, QueryContext, Response
 from rewinddb.reql.syntax.traits import WRITES_ROWS
@@ -75,8 +76,9 @@ class ClusterEvaluator:
         self._writers.discard(fiber)  # an internal task may have written before it runs a query
         try:
             return self._start(body, context)
-        except NotLeader:
-            assert fiber not in self._writers  # see `reql/context/failures`
+        except NotLeader as error:
+            if fiber in self._writers:  # a system table may write under another origin than the query's
+                raise after_writes(error) from None
             while self._admission.is_held and self._leads.can_serve:  # a hold may outlast the wait for a leader
                 self._fibers.sleep(RETRY_INTERVAL_S)
             if not opens_feed(body):
