@@ -27,8 +27,10 @@ from rewinddb.proxy.handshake import Authenticator
 from rewinddb.proxy.latencies import LatencyHistogram
 from rewinddb.proxy.logins import Logins
 from rewinddb.proxy.query_log import QueryLog
+from rewinddb.proxy.query_slots import QuerySlots
 from rewinddb.proxy.scan_throttle import ScanThrottle
 from rewinddb.proxy.session import KILLED, MAX_RUNNING, SHUTTING_DOWN, Query, Session
+from rewinddb.proxy.unsent_responses import UnsentResponses
 from rewinddb.proxy.user_connections import ABORT_AFTER_S, UserConnections, UserLimitsLookup, no_limits
 from rewinddb.proxy.write_batch import WriteBatch
 from rewinddb.reql.context.responses import Evaluator
@@ -181,6 +183,8 @@ class Clients:
         self._when_empty: defer.Deferred[None] | None = None
         self.write_batch = WriteBatch()
         self.scheduler = ConnectionScheduler(timers, fibers.seconds)
+        self.unsent = UnsentResponses(timers, fibers.seconds, self.scheduler)
+        self.slots = QuerySlots(fibers, self.scheduler, self.unsent)
         self.login_scheduler = ConnectionScheduler(timers, fibers.seconds)  # so that logins never wait for queries
         self.tls_scheduler = ConnectionScheduler(timers, fibers.seconds)  # the first step of each TLS handshake
 

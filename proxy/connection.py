@@ -6,14 +6,17 @@ executes the session's actions and pauses reading while it holds input that it c
 
 import asyncio
 import logging
+import socket
+import struct
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Protocol
 
 import msgspec
 from twisted.internet import threads
 
-from rewinddb.model.errors import ReqlResourceLimitError
+from rewinddb.model.errors import ReqlError, ReqlResourceLimitError
 from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.delegated_login import DelegatedLogin, LoginClient
@@ -31,6 +34,7 @@ from rewinddb.proxy.handshake import (
 from rewinddb.proxy.query_analysis import CHANGES_MARKER, STREAM_MARKER
 from rewinddb.proxy.session import CONTINUE_BYTES, Action, Query, Session
 from rewinddb.proxy.session_runner import SessionRunner
+from rewinddb.reql.context.responses import DeferredRead, DeferredResponse, Interrupted, Response
 
 log = logging.getLogger("rewinddb.proxy")
 
@@ -38,7 +42,7 @@ _MAX_COALESCED_BYTES: Final = 128 << 10  # maximum size of responses coalesced i
 _UPLOAD_READ_BYTES: Final = 32 << 10  # after a read of this size, more is probably waiting
 _SLICE_S: Final = 0.002  # time slice for one connection's queued frames
 
-_STALLED_S: Final = 1.0
+_NO_LINGER: Final = struct.pack("ii", 1, 0)  # or the kernel keeps megabytes of a closed socket, at the container's cost
 _MANY_STREAMS: Final = 10_000
 _STREAM_BYTES: Final = 8 << 10  # of an idle changefeed or cursor
 
@@ -110,7 +114,8 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._is_scheduled_run = False
         self._is_paused = False
         self._is_lost = False
-        self._blocked_s = 0.0  # when its unsent responses last passed the high-water mark
+        self._unsent = clients.unsent
+        self._last_write_bytes = 0
         self._outbox: list[bytes] = []  # see flush
         self._outbox_bytes = 0
         self.partial_query_bytes = 0  # of a partially received query; included in clients.receiving_bytes
@@ -166,6 +171,9 @@ class Connection(SessionRunner, asyncio.Protocol):
         if session is None:
             self._receive_handshake(data)
             return
+        if self._unsent.room < 0:
+            self._receive(session, data)
+            return
         if len(data) == CONTINUE_BYTES:
             query = session.receive_continue(data)
             if query is not None and query.reader is not None:
@@ -180,13 +188,14 @@ class Connection(SessionRunner, asyncio.Protocol):
                 self.inline_count += 1
                 self.clients.queries_total += 1
                 self.clients.latencies.inline += 1
+                self._last_write_bytes = size = len(text)
+                self._unsent.room -= size
                 self._wire.write(datum_frame(token, text))
             return
         self._receive(session, data)
 
     def pause_writing(self) -> None:
         if self.session is not None:
-            self._blocked_s = self._pool.seconds()
             self.session.set_blocked(True)
             self._update_reading(self.session)
 
@@ -274,14 +283,18 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._wire.abort()
         super().revoke()
 
+    def unsent_bytes(self) -> int:
+        return 0 if self.session is None or self._is_lost else int(self._wire.get_write_buffer_size())
+
+    def response_bytes(self) -> int:
+        """The transport keeps a write whole until its last byte is sent."""
+        unsent = self.unsent_bytes()
+        return unsent and max(unsent, self._last_write_bytes)
+
     def queued_bytes(self) -> int:
-        """See `ClientQueue`. Only an excessive client counts, since it would lose its connection."""
-        session = self.session
-        if session is None or self._is_lost:
-            return 0
-        is_stalled = session.is_blocked and self._pool.seconds() - self._blocked_s >= _STALLED_S
-        streams = len(session.queries) if len(session.queries) > _MANY_STREAMS else 0
-        return streams * _STREAM_BYTES + (int(self._wire.get_write_buffer_size()) if is_stalled else 0)
+        """See `ClientQueue`. Open streams count only if they are excessive, since it would lose its connection."""
+        streams = 0 if self.session is None or self._is_lost else len(self.session.queries)
+        return self.response_bytes() + (streams * _STREAM_BYTES if streams > _MANY_STREAMS else 0)
 
     def overflow(self) -> None:
         assert self.session is not None
@@ -289,7 +302,10 @@ class Connection(SessionRunner, asyncio.Protocol):
             "closing connection from %s:%d: it holds too much memory, with %d open queries and %d unsent bytes",
             *self.address, len(self.session.queries), self._wire.get_write_buffer_size(),
         )  # fmt: skip
-        self._wire.abort()
+        if (sock := self._wire.get_extra_info("socket")) is not None:
+            with suppress(OSError):  # the client has just closed it
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self.abort()
 
     # -- handshake ------------------------------------------------------------------------------------------------
 
@@ -454,6 +470,26 @@ class Connection(SessionRunner, asyncio.Protocol):
         if not self._is_processing:  # `_process` accounts for its own time
             self.clients.scheduler.charge(self._pool.seconds() - query.started_s)
 
+    def _evaluate(self, query: Query) -> Response | DeferredResponse:
+        if query.noreply:  # no write may overtake it, and it has no response
+            return super()._evaluate(query)
+        slots = self.clients.slots
+        slots.enter(query)
+        try:
+            return super()._evaluate(query)
+        finally:
+            slots.leave(query)
+
+    def _await_read(self, query: Query, read: DeferredResponse) -> None:
+        slots = self.clients.slots
+        if not slots.try_enter(query):
+            read = DeferredRead(read.answer, partial(slots.enter_later, query, read.begin))
+        self._pool.promise(query, read, self._leave_slot)
+
+    def _leave_slot(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
+        self.clients.slots.leave(query)
+        self._on_read_finished(query, answer, error)
+
     def _has_local_address(self) -> bool:
         if self.handoff_state is not None and self.handoff_state.address is not None:
             return self.handoff_state.is_local_client
@@ -469,7 +505,7 @@ class Connection(SessionRunner, asyncio.Protocol):
             if len(data) >= _UPLOAD_READ_BYTES:  # or the loop would read megabytes more before it runs a timer
                 self._update_reading(session)
         else:
-            self._process(session, session.process_next())
+            self._process(session, self._next_actions(session))
 
     def _process(self, session: Session, actions: list[Action] | None) -> None:
         """Executes actions and processes held frames for one time slice, then requeues the connection if any remain.
@@ -486,7 +522,7 @@ class Connection(SessionRunner, asyncio.Protocol):
                 if session.held and seconds() >= deadline_s:
                     clients.scheduler.enqueue(self._run_scheduled)
                     break
-                actions = session.process_next()
+                actions = self._next_actions(session)
         finally:
             self._is_processing = False
             self.flush()
@@ -494,6 +530,11 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._update_reading(session)
         if self._is_finishing:
             self._disconnect_if_finished()
+
+    def _next_actions(self, session: Session) -> list[Action] | None:
+        if self._unsent.room < 0 and session.held and self._unsent.must_wait(self._run_scheduled):
+            return None
+        return session.process_next()
 
     def _run_scheduled(self) -> None:
         self._is_scheduled_run = True
@@ -506,7 +547,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         """Resumes processing held frames, if possible."""
         session = self.session
         if session is not None and not self._is_processing and not self._is_lost:
-            self._process(session, session.process_next())
+            self._process(session, self._next_actions(session))
 
     def _send(self, data: bytes) -> None:
         if not self._is_processing and not self._outbox:
@@ -527,6 +568,8 @@ class Connection(SessionRunner, asyncio.Protocol):
     def _write(self, data: bytes) -> None:
         if self._is_lost:
             return
+        self._last_write_bytes = size = len(data)
+        self._unsent.room -= size
         self._wire.write(data)
         assert self.session is not None
         if self.session.is_blocked and self._wire.get_write_buffer_size() > self.clients.limits.write_abort_bytes:

@@ -19,7 +19,7 @@ from rewinddb.model.errors import Cause, ReqlResourceLimitError
 from rewinddb.model.formatting import format_size
 from rewinddb.proxy import clients, session
 from rewinddb.proxy.fibers import Fiber, FiberPool
-from rewinddb.proxy.memory_relief import HEADROOM_SHARE, PinnedStates, overflow_largest
+from rewinddb.proxy.memory_relief import GUARANTEED_SHARE, HEADROOM_SHARE, PinnedStates, overflow_largest
 from rewinddb.reql import feeds
 from rewinddb.reql.context.responses import ClientQueue, QueryAborted
 from rewinddb.reql.execution import evaluator
@@ -30,10 +30,13 @@ log = logging.getLogger("rewinddb.proxy")
 
 CHECK_INTERVAL_S: Final = 0.01
 INTERVAL_BYTES: Final = 48 << 20  # more than queries can allocate in that time
+RELIEF_INTERVAL_S: Final = 0.25  # while the process stays above its limit
 LONG_STEP_S: Final = 0.03
 MAX_STEP_S: Final = 1.0  # CPU time that one query may take without yielding
 RUNNABLE_QUERY_BYTES: Final = 4 << 20  # a scan begins with a few rows, and grows to a decoded chunk of this size
 MIN_VICTIM_BYTES: Final = 8 << 20  # a query that took less memory is not the cause of a shortage
+MIN_URGENT_VICTIM_BYTES: Final = 2 << 20  # unless many grow together, and take the process well beyond its limit
+MANY_RUNNABLE: Final = 4
 
 # Modules are identified by their imported names, so that moving one cannot silently disable the guard.
 _ABORTABLE_PREFIXES: Final = tuple(f"{package.__name__}." for package in (proxy, reql, model))
@@ -81,7 +84,7 @@ class QueryGuard:
     states: PinnedStates | None = None
 
     def __post_init__(self) -> None:
-        self._is_relieving = False
+        self._is_relieving = self._is_repeat_due = False
         self._relieved_at = 0  # the usage after queues were last examined, while it is above the limit
         self._victim: tuple[Fiber, Any] | None = None  # the last aborted fiber and its item, until that has ended
         self._used = self.memory.used_bytes()
@@ -101,9 +104,8 @@ class QueryGuard:
             self._attribute_usage(fiber, grown)
             if self.pool.run_s() >= LONG_STEP_S:
                 self.on_long_step(fiber.item)
-        limit = min(self.memory.max_bytes, used + self.memory.container_spare_bytes())
-        expected = used + self.pool.run_queue_length * RUNNABLE_QUERY_BYTES
-        self.pool.is_short_of_memory = expected > limit - 2 * limit // HEADROOM_SHARE
+        limit = self._limit(used)
+        self.pool.is_short_of_memory = self._spare_bytes(used, limit) < 0
         if used > max(limit, self._tolerated):
             if not self._waits_for_relief(used, limit):
                 self._free_memory(fiber, frame, used, limit)
@@ -115,6 +117,24 @@ class QueryGuard:
                 log.warning("aborted a query that used %g s of CPU time without yielding: %s", MAX_STEP_S, name)
                 raise self._abort_error(f"One step of the query took {MAX_STEP_S:g} s of CPU time.")
 
+    def unsent_share(self, held_bytes: int) -> int:
+        """See `unsent_responses.Budget`. They may take all that is spare."""
+        used = self.memory.used_bytes()
+        limit = self._limit(used)
+        return max(limit // GUARANTEED_SHARE, held_bytes + self._spare_bytes(used, limit))
+
+    def spare_bytes(self) -> int:
+        """Returns what new queries may take. It is negative while memory is short."""
+        used = self.memory.used_bytes()
+        return self._spare_bytes(used, self._limit(used))
+
+    def _limit(self, used: int) -> int:
+        return min(self.memory.max_bytes, used + self.memory.container_spare_bytes())
+
+    def _spare_bytes(self, used: int, limit: int) -> int:
+        expected = used + self.pool.run_queue_length * RUNNABLE_QUERY_BYTES
+        return limit - 2 * limit // HEADROOM_SHARE - expected
+
     def _waits_for_relief(self, used: int, limit: int) -> bool:
         """Has the queues examined, outside the signal handler. Returns whether the abort of a query may wait."""
         if self.queues is not None and not self._is_relieving and used > self._relieved_at + MIN_VICTIM_BYTES:
@@ -124,7 +144,8 @@ class QueryGuard:
         # attributed to the running query, so five short ones whose cursors hold 6 MB each look like one of 30 MB.
         headroom = limit // HEADROOM_SHARE
         is_large = self._largest_query() >= max(headroom, INTERVAL_BYTES)
-        return self._is_relieving and not (is_large and used - limit >= headroom)
+        is_crowded = self.pool.run_queue_length >= MANY_RUNNABLE  # the relief would take turns with all of them
+        return self._is_relieving and not ((is_large or is_crowded) and used - limit >= headroom)
 
     def _start_relief(self, limit: int) -> None:
         def relieve() -> None:
@@ -146,8 +167,19 @@ class QueryGuard:
             finally:
                 self._is_relieving = False
                 self._used = self._relieved_at = self.memory.used_bytes()
+                if self._used > limit and not self._is_repeat_due:
+                    self._is_repeat_due = True
+                    self.pool.timers.callLater(RELIEF_INTERVAL_S, self._repeat_relief)
 
         self.pool.run_task(relieve).addErrback(lambda failure: log.error("cannot free memory: %s", failure))
+
+    def _repeat_relief(self) -> None:
+        """An idle process gets no signals, and one that stays above its limit need not grow."""
+        self._is_repeat_due = False
+        used = self.memory.used_bytes()
+        if not self._is_relieving and used > (limit := self._limit(used)):
+            self._is_relieving = True
+            self._start_relief(limit)
 
     def _trimmed_bytes(self) -> int:
         self.release_memory()
@@ -175,9 +207,14 @@ class QueryGuard:
 
     def _free_memory(self, current: Fiber | None, frame: FrameType | None, used: int, limit: int) -> None:
         """Ends the query that has allocated the most memory since it began."""
+        is_urgent = used > limit + limit // (2 * HEADROOM_SHARE)
         for fiber in sorted(self._seen, key=lambda fiber: -fiber.allocated_bytes):
             taken = fiber.allocated_bytes
-            name = self.describe(fiber.item) if taken >= MIN_VICTIM_BYTES else None
+            name = (
+                self.describe(fiber.item)
+                if taken >= (MIN_URGENT_VICTIM_BYTES if is_urgent else MIN_VICTIM_BYTES)
+                else None
+            )
             if name is None:
                 continue
             if fiber is current and not _is_abortable(frame):

@@ -55,7 +55,7 @@ class QueryEntryPoint:
         if promised is None:
             self._run(query)
         elif promised.__class__ is DeferredRead:
-            self._pool.promise(query, promised, self._on_read_finished)
+            self._await_read(query, promised)
         else:
             self.write_count += 1
             self._pool.promise(query, promised, self._answered)
@@ -64,6 +64,9 @@ class QueryEntryPoint:
     def _run(self, query: Any) -> None:
         """Runs an adopted query in a fiber until it first suspends."""
         self._pool.run(self._evaluate, query, self._on_run_finished)
+
+    def _await_read(self, query: Any, read: DeferredResponse) -> None:
+        self._pool.promise(query, read, self._on_read_finished)
 
     def _wait_for_memory(self, context: QueryContext) -> None:
         """`admin` must be able to cancel queries, and no write may overtake an earlier `noreply` one."""

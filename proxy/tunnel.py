@@ -14,6 +14,7 @@ from rewinddb.operating_system.open_files import DESCRIPTORS
 from rewinddb.proxy.tls_transport import TlsTransport
 
 HIGH_WATER_BYTES: Final = 1 << 20  # above this many bytes unsent to the other process, reading from the driver pauses
+UNSENT_BYTES: Final = 16 << 10  # to the driver; more stays in the other process, which counts it (`unsent_responses`)
 
 
 class Tunnel:
@@ -25,6 +26,7 @@ class Tunnel:
         self._plain: Any = None
         self._buffered: list[bytes] = []
         self._is_lost = False
+        driver.set_write_buffer_limits(UNSENT_BYTES)
         loop = asyncio.get_running_loop()
         self._connecting = loop.create_task(
             loop.create_unix_connection(lambda: _SocketPairProtocol(driver, self), sock=end)

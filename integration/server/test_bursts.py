@@ -1,9 +1,8 @@
 """What a client multiplies waits or overflows, and does not exhaust the server."""
 
 import struct
-import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import psutil
 import pytest
@@ -120,19 +119,25 @@ def test_cursors_that_are_read_at_once_all_reach_their_end(start, tmp_path):
     assert peaks.server_bytes < LIMIT_BYTES
 
 
-def test_client_that_reads_no_responses_is_disconnected_at_the_memory_limit(start, tmp_path):
+@pytest.mark.parametrize("large", [T.coerce_to("array"), r.table("wide").get(1)], ids=["scan", "get"])
+def test_client_that_reads_no_responses_is_disconnected_at_the_memory_limit(start, tmp_path, large):
     server = limited(start, tmp_path)
-    conn, large = server.connect(), r.range(22).fold("x", lambda text, _: text + text)  # 4 MB
-    drivers = []
-    while "it holds too much memory" not in server.output:
-        assert len(drivers) < 400
-        drivers.append(RawDriver(server.port))
-        drivers[-1].send(1, encode(r.expr([large, large])))
-        time.sleep(0.1)  # a client counts as stalled only after a second, and until then any query may be aborted
-        assert r.range(50_000).count().run(conn) == 50_000
-    wait_until(lambda: "the memory limit" in server.output)  # logged once all queues are dropped
-    for driver in drivers:
-        driver.close()
+    conn = server.connect()
+    for name, rows in (("t", 8), ("wide", 1)):
+        r.table_create(name).run(conn)
+        r.table(name).insert([{"id": key + 1, "text": "x" * (8_000_000 // rows)} for key in range(rows)]).run(conn)
+    with ExitStack() as stack:
+        drivers = [stack.enter_context(closing(RawDriver(server.port))) for _ in range(300)]
+        with watching(server.pid) as peaks:
+            for driver in drivers:
+                driver.send(1, encode(large))
+
+            def serves_reader_and_has_closed_many():
+                assert r.range(50_000).count().run(conn) == 50_000
+                return server.output.count("it holds too much memory") >= 50
+
+            wait_until(serves_reader_and_has_closed_many, "50 closed connections")
+    assert peaks.server_bytes < LIMIT_BYTES * 8 / 7  # the container for which `auto` gives this limit
 
 
 def test_client_that_opens_feeds_without_end_is_disconnected_at_the_memory_limit(start, tmp_path):

@@ -168,11 +168,15 @@ class DriverService:
             queues=self._queues,
             states=states,
         )
+        self.clients.unsent.enforce(self._connections, guard)
+        self.clients.slots.spare_bytes = guard.spare_bytes
         start_cpu_timer(CHECK_INTERVAL_S, guard.check)
 
+    def _connections(self) -> list[Connection]:
+        return [one for one in self.clients.connections.values() if isinstance(one, Connection)]
+
     def _queues(self) -> list[ClientQueue]:
-        connections = [one for one in self.clients.connections.values() if isinstance(one, Connection)]
-        return [*self._feeds.queues(), *connections]
+        return [*self._feeds.queues(), *self._connections()]
 
     def catalog_changed(self, effect: Effect) -> None:
         """Handles an applied catalog effect."""

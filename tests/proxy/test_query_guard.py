@@ -11,7 +11,7 @@ from twisted.internet.task import Clock
 from rewinddb.model import order
 from rewinddb.model.errors import Cause, ReqlError, ReqlResourceLimitError
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, QueryGuard
+from rewinddb.proxy.query_guard import CHECK_INTERVAL_S, MAX_STEP_S, MIN_VICTIM_BYTES, RELIEF_INTERVAL_S, QueryGuard
 from rewinddb.reql.execution import evaluator
 from rewinddb.storage.machine import Machine
 from tests.memory_engine import MemoryEngine
@@ -329,3 +329,17 @@ def test_short_query_is_not_aborted_for_the_cursors_before_it(bench: Bench, quer
     bench.clock.pump([0, 0])
     assert [error is not None for _, error in bench.ended] == [is_aborted]
     assert is_aborted or memory.used < memory.max_bytes
+
+
+def test_relief_repeats_while_the_process_stays_above_its_limit(bench: Bench) -> None:
+    memory, queues = bench.memory, []
+    bench.guard = QueryGuard(
+        bench.pool, memory, lambda item: item.name, lambda: 0.0, queues=lambda: queues, states=NO_STATES
+    )
+    memory.used = int(memory.max_bytes * 1.1)
+    bench.signal()
+    bench.clock.advance(0)
+    queues.append(Queue(memory, 0.3))
+    memory.used -= queues[0].size  # the process has not grown, and gets no signal
+    bench.clock.advance(RELIEF_INTERVAL_S)
+    assert queues[0].size == 0 and not bench.clock.getDelayedCalls()
