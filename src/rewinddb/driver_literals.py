@@ -23,13 +23,12 @@ NESTING_DEPTH: Final = 20  # the driver's default
 MAKE_ARRAY: Final = ast.MakeArray.term_type
 
 _ALWAYS_EXACT: Final = frozenset({str, bool, type(None)})
-_SCALARS: Final = _ALWAYS_EXACT | {int, float}
 _MODEL_MARKS: Final = ("__dataclass_fields__", "__struct_fields__", "__pydantic_fields__")
 _driver_expr: Final = ast.expr
 
 
 class Scalar(ast.Datum):  # type: ignore[misc]
-    """A `Datum` that is quicker to create."""
+    """A `Datum` that JSON carries exactly."""
 
     def __init__(self, data: Any) -> None:
         self._args: list[Any] = []
@@ -65,10 +64,10 @@ class Array(ast.MakeArray):  # type: ignore[misc]
 
 def expr(val: Any, nesting_depth: int = NESTING_DEPTH) -> Any:
     """Converts a Python value into a term."""
-    if not isinstance(nesting_depth, int) or nesting_depth <= 0:
+    if type(nesting_depth) is not int or nesting_depth <= 0:
         return _driver_expr(val, nesting_depth)  # which has the errors
     kind = type(val)
-    if kind in _SCALARS:
+    if kind in _ALWAYS_EXACT or ((kind is int or kind is float) and abs(val) <= MAX_EXACT_INTEGER):
         return Scalar(val)
     if isinstance(val, ast.RqlQuery):
         return val
@@ -79,7 +78,7 @@ def expr(val: Any, nesting_depth: int = NESTING_DEPTH) -> Any:
     if kind is bytearray or kind is memoryview:
         return ast.Binary(bytes(val))
     if kind is date or isinstance(val, Enum) or any(hasattr(kind, mark) for mark in _MODEL_MARKS):
-        return Scalar(val)
+        return ast.Datum(val)
     return _driver_expr(val, nesting_depth)
 
 
@@ -90,7 +89,7 @@ def to_wire(value: Any, depth: int = NESTING_DEPTH) -> Any:
     """
     kind = type(value)
     if kind is int or kind is float:
-        return value if -MAX_EXACT_INTEGER <= value <= MAX_EXACT_INTEGER else Scalar(value)
+        return value if abs(value) <= MAX_EXACT_INTEGER else ast.Datum(value)
     if kind is not dict and kind is not list and kind is not tuple:
         return value if kind in _ALWAYS_EXACT else expr(value, depth)
     if depth <= 1 and value:
@@ -112,4 +111,11 @@ def _from_wire(wire: Any) -> Any:
     return Array(wire) if isinstance(wire, list) else expr(wire)
 
 
+def _init_term(self: Any, *args: Any, **optargs: Any) -> None:
+    """Does what the driver does, with fewer calls."""
+    self._args = [one if isinstance(one, ast.RqlQuery) else ast.expr(one) for one in args]
+    self.optargs = {name: ast.expr(value) for name, value in optargs.items()} if optargs else optargs
+
+
 ast.expr = r.expr = expr
+ast.RqlQuery.__init__ = _init_term

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rethinkdb import ast, errors, r
 
-from rewinddb import driver_literals, driver_methods
+from rewinddb import Client, driver_literals, driver_methods
 from rewinddb.client.requests import WRITES, Request
 from rewinddb.model.repair_selection import SELECTORS
 from rewinddb.reql import terms  # noqa: F401  (registers them
@@ -51,7 +51,7 @@ def test_literals_are_sent_and_printed_as_the_driver_does(value, depth):
             r.expr(value, depth)
         return
     term, text = r.expr(value, depth), ast.ReQLEncoder().encode(expected)
-    assert json.loads(Request(term, {}, None).text())[1] == json.loads(text)
+    assert json.loads(Request(Client()._session, term, {}).text(1))[1] == json.loads(text)
     assert ast.ReQLEncoder().encode(term) == text
     assert str(term) == str(expected)
     assert ast.ReQLEncoder().encode(term) == text  # printing has made the terms of its parts

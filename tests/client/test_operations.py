@@ -13,7 +13,7 @@ from rewinddb.client.errors import Interruption, Silence
 from rewinddb.client.feeds import MAX_HELD_BYTES, watch
 from rewinddb.client.link import Link
 from rewinddb.client.operations import Call, Scan
-from rewinddb.client.requests import tags
+from rewinddb.client.requests import Request, tags
 from rewinddb.client.session import Session
 from rewinddb.client.settings import read_settings
 
@@ -69,7 +69,7 @@ class Shell:
         return operation
 
     def run(self, query, *responses, **options):
-        return self.play(Call(self.session, query, options), *responses).result
+        return self.play(Call(Request(self.session, query, options)), *responses).result
 
     @property
     def keys(self):
@@ -175,7 +175,7 @@ def test_write_that_may_be_applied_is_repeated_only_with_its_key(responses):
 
 
 def test_stream_starts_again_only_before_its_first_row(shell):
-    scan = shell.play(Scan(shell.session, READ, {}), LOST, batch(1, is_feed=False))
+    scan = shell.play(Scan(Request(shell.session, READ, {})), LOST, batch(1, is_feed=False))
     with pytest.raises(ResumeError, match="lost"):
         shell.play(scan, LOST)
     assert list(scan.queue) == [1]
@@ -208,7 +208,7 @@ def test_live_query_continues_from_its_last_result(shell):
 @given(st.lists(st.integers(1, 20), min_size=1))
 def test_link_reads_frames_however_they_are_cut(sizes):
     shell = Shell()
-    link, calls = Link(shell.session.clock), [Call(shell.session, READ, {}) for _ in range(3)]
+    link, calls = Link(shell.session.clock), [Call(Request(shell.session, READ, {})) for _ in range(3)]
     for call in calls:
         link.poll(call)
     link.release(calls[1])
@@ -221,7 +221,7 @@ def test_link_reads_frames_however_they_are_cut(sizes):
 
 
 def test_link_tells_a_slow_query_from_a_frozen_member(shell):
-    link, call = Link(shell.session.clock), Call(shell.session, READ, {})
+    link, call = Link(shell.session.clock), Call(Request(shell.session, READ, {}))
     link.poll(call)
     for _ in range(10):
         shell.now += 1
@@ -239,6 +239,6 @@ def test_frozen_member_is_noticed_although_each_query_is_cancelled_early(shell):
     link = Link(shell.session.clock)
     with pytest.raises(Silence):
         for _ in range(30):
-            link.poll(call := Call(shell.session, READ, {}))
+            link.poll(call := Call(Request(shell.session, READ, {})))
             shell.now += 0.1
             link.release(call)

@@ -3,10 +3,9 @@
 import os
 
 import pytest
-from rethinkdb import r
 
 import rewinddb
-from rewinddb.client.tables import KEEPS_ROWS, row_type_of
+from rewinddb.client.tables import KEEPS_ROWS, source_of_rows
 from tests.client import stubs
 
 
@@ -23,5 +22,5 @@ def test_client_converts_the_rows_of_exactly_the_terms_that_the_stubs_type():
     tasks = rewinddb.table("tasks", dict)
     typed = [getattr(tasks, name)(1) for name, result in (stubs.ROWS | stubs.TABLE).items() if "Row" in result]
     assert set(map(type, typed)) == KEEPS_ROWS
-    assert {row_type_of(query) for query in (*typed, tasks[0], tasks[1:3])} == {dict}
-    assert {row_type_of(query) for query in (tasks["a"], tasks.get(1)["a"], tasks.pluck("a"), r.table("a"))} == {None}
+    assert all(source_of_rows(query) is tasks for query in (*typed, tasks[0], tasks[1:3]))
+    assert not any(source_of_rows(query) is tasks for query in (tasks["a"], tasks.get(1)["a"], tasks.pluck("a")))

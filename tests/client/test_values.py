@@ -9,6 +9,7 @@ import pydantic
 import pytest
 from rethinkdb import ast, errors, r
 
+from rewinddb import Client
 from rewinddb.client.requests import Request
 from rewinddb.client.values import as_type
 
@@ -35,7 +36,7 @@ class Login(pydantic.BaseModel):
 
 
 def sent(value):
-    return json.loads(Request(r.expr(value), {}, None).text())[1]
+    return json.loads(Request(Client()._session, r.expr(value), {}).text(1))[1]
 
 
 @pytest.mark.parametrize("wrap", [lambda value: value, lambda value: {"a": [value]}, Box])
@@ -53,7 +54,7 @@ def sent(value):
         1j,
         Login(password="hunter2"),
     ],
-    ids=ascii,
+    ids=lambda value: type(value).__name__,
 )
 def test_inexact_value_is_refused(value, wrap):
     with pytest.raises(errors.ReqlDriverCompileError):

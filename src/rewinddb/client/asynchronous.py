@@ -15,9 +15,10 @@ from rethinkdb.errors import ReqlDriverError
 
 from rewinddb.client import feeds
 from rewinddb.client.errors import Interruption
-from rewinddb.client.link import POLL_S, READ_BYTES, Link, Login, connect_failure, connect_timeout_s
+from rewinddb.client.link import NO_RESULT, POLL_S, READ_BYTES, Link, Login, connect_failure, connect_timeout_s
 from rewinddb.client.operations import CLOSED, Call, Operation, Scan
 from rewinddb.client.options import RunOptions, WatchOptions
+from rewinddb.client.requests import Request
 from rewinddb.client.session import Session
 from rewinddb.client.settings import ClientOptions, read_settings
 
@@ -63,7 +64,7 @@ class AsyncClient:
 
     def stream[Row](self, query: RqlQuery[Any, Row], **options: Unpack[RunOptions]) -> AsyncStream[Row]:
         """Iterates over a query's rows while holding one batch of them at a time."""
-        return AsyncStream(self, Scan(self._session, query, dict(options)))
+        return AsyncStream(self, Scan(Request(self._session, query, dict(options))))
 
     @overload
     def watch(self, query: RqlQuery, *, live: Literal[True], **options: Unpack[WatchOptions]) -> AsyncFeed[Any]: ...
@@ -77,11 +78,15 @@ class AsyncClient:
 
     def _start(self, query: Any, **options: Any) -> Any:
         """`query.run(client)` calls this. It is no coroutine, so that it sees the caller's tags and values."""
-        return self._run(Call(self._session, query, options))
+        return self._run(Request(self._session, query, options))
 
-    async def _run(self, call: Call) -> Any:
-        call.renew_deadline()
-        runner = _Runner(self, call)
+    async def _run(self, request: Request) -> Any:
+        connection = self._pool().take_open(self._session.generation)
+        result = Call(request) if connection is None else await connection.try_shortcut(request)
+        return await self._complete(result, connection) if type(result) is Call else result
+
+    async def _complete(self, call: Call, connection: _Connection | None) -> Any:
+        runner = _Runner(self, call, connection)
         try:
             while not call.is_finished:
                 await runner.step()
@@ -180,10 +185,10 @@ class AsyncFeed[Row](AsyncStream[feeds.Change[Row]]):
 class _Runner:
     """Moves an operation's requests and responses over a client's connections."""
 
-    def __init__(self, client: AsyncClient, operation: Operation) -> None:
+    def __init__(self, client: AsyncClient, operation: Operation, connection: _Connection | None = None) -> None:
         self._client = client
         self._operation = operation
-        self._connection: _Connection | None = None
+        self._connection = connection
 
     async def step(self) -> None:
         """Waits for a response for a moment. After an interruption, waits until the next attempt is due."""
@@ -225,18 +230,21 @@ class _Pool:
         self.loop = loop
         self.keeper = asyncio.Task(self._keep(), loop=loop, name="rewinddb connections", eager_start=True)
 
-    def acquire(self, operation: Operation) -> _Connection:
-        """Returns a connection to the current member, which may still be logging in."""
-        generation = operation.begin_attempt()
+    def take_open(self, generation: int) -> _Connection | None:
+        """Adds a user to a connection that has room. It may still be logging in."""
         for connection in self._connections:
             if connection.generation == generation and not connection.failure and connection.users < MAX_OPERATIONS:
-                break
-        else:
+                connection.users += 1
+                return connection
+        return None
+
+    def acquire(self, operation: Operation) -> _Connection:
+        generation = operation.begin_attempt()
+        if (connection := self.take_open(generation)) is None:
             for old in self._connections:
                 old.close_if_unused()
             connection = _Connection(self._session, generation, connect_timeout_s(operation))
             self._connections = [one for one in self._connections if not one.failure] + [connection]
-        connection.users += 1
         return connection
 
     async def _keep(self) -> None:
@@ -261,7 +269,7 @@ class _Connection(asyncio.BufferedProtocol):
         self.pid = os.getpid()
         self.loop = asyncio.get_running_loop()
         self.generation = generation
-        self.users = 0
+        self.users = 1
         self.failure: Interruption | None = None
         self._session = session
         self._login = Login(session.settings, session.address(generation))
@@ -272,6 +280,25 @@ class _Connection(asyncio.BufferedProtocol):
         self._poller: asyncio.TimerHandle | None = None
         self._logged_in = asyncio.Event()
         self.opening = self.loop.create_task(self._open(timeout_s))
+
+    async def try_shortcut(self, request: Request) -> Any:
+        """Returns the query's result, or else the Call that goes on as this connection's user. See `Link.shortcut`."""
+        link = self._link
+        if not self._login.is_done or (frame := link.shortcut(request)) is None:
+            return Call(request, self.generation)
+        token, sent_at = link.last_token, time.monotonic()
+        self._send(frame)
+        try:
+            await self._next_event(token)
+            result = link.shortcut_result(request, token)
+        except BaseException:
+            self.release(Call(request).take_over(token, sent_at))
+            raise
+        if result is NO_RESULT:
+            return Call(request, self.generation).take_over(token, sent_at)
+        self.users -= 1
+        self.close_if_unused()
+        return result
 
     async def exchange(self, operation: Operation) -> bytes | None:
         """Sends what is due, and returns the response if it arrives before the next poll. Raises Interruption."""
@@ -284,14 +311,10 @@ class _Connection(asyncio.BufferedProtocol):
         if self._login.is_done:
             self._send(self._link.poll(operation))
         remaining_s, key = operation.remaining_s(), operation.token or -id(operation)
-        waiter = self._waiters[key] = self.loop.create_future()
         timer = self.loop.call_later(remaining_s, self._wake, key) if remaining_s < POLL_S else None
-        if self._poller is None:
-            self._poller = self.loop.call_later(POLL_S, self._poll)
         try:
-            await waiter
+            await self._next_event(key)
         finally:
-            del self._waiters[key]
             if timer is not None:
                 timer.cancel()
         return self._link.take(operation)
@@ -357,12 +380,18 @@ class _Connection(asyncio.BufferedProtocol):
         if data and self._transport is not None and not self._transport.is_closing():
             self._transport.write(data)
 
+    def _next_event(self, key: int) -> asyncio.Future[None]:
+        """Resolves at the response, or within POLL_S. One timer serves all waiters, since most need none."""
+        if self._poller is None:
+            self._poller = self.loop.call_later(POLL_S, self._poll)
+        waiter = self._waiters[key] = self.loop.create_future()
+        return waiter
+
     def _poll(self) -> None:
-        """One timer serves all waiting operations, since most get their response long before it is due."""
         self._poller = None
         self._wake(*self._waiters)
 
     def _wake(self, *keys: int) -> None:
         for key in keys:
-            if (waiter := self._waiters.get(key)) is not None and not waiter.done():
+            if (waiter := self._waiters.pop(key, None)) is not None and not waiter.done():
                 waiter.set_result(None)

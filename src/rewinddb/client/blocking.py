@@ -20,9 +20,10 @@ from rethinkdb.ast import RqlQuery
 
 from rewinddb.client import feeds
 from rewinddb.client.errors import Interruption
-from rewinddb.client.link import POLL_S, READ_BYTES, Link, Login, connect_failure, connect_timeout_s
+from rewinddb.client.link import NO_RESULT, POLL_S, READ_BYTES, Link, Login, connect_failure, connect_timeout_s
 from rewinddb.client.operations import Call, Operation, Scan
 from rewinddb.client.options import RunOptions, WatchOptions
+from rewinddb.client.requests import Request
 from rewinddb.client.session import Session
 from rewinddb.client.settings import Address, ClientOptions, Settings, read_settings
 
@@ -60,7 +61,7 @@ class Client:
 
     def stream[Row](self, query: RqlQuery[Any, Row], **options: Unpack[RunOptions]) -> Stream[Row]:
         """Starts a query, and iterates over its rows while holding one batch of them at a time."""
-        return Stream(self._pool, Scan(self._session, query, dict(options)))
+        return Stream(self._pool, Scan(Request(self._session, query, dict(options))))
 
     @overload
     def watch(self, query: RqlQuery, *, live: Literal[True], **options: Unpack[WatchOptions]) -> Feed[Any]: ...
@@ -74,8 +75,18 @@ class Client:
 
     def _start(self, query: Any, **options: Any) -> Any:
         """`query.run(client)` calls this."""
-        call = Call(self._session, query, options)
-        runner = _Runner(self._pool, call)
+        request = Request(self._session, query, options)
+        connection = self._pool.take_idle(self._session.generation)
+        if connection is None:
+            return self._complete(Call(request), None)
+        result = connection.try_shortcut(request)
+        if type(result) is Call:
+            return self._complete(result, connection)
+        self._pool.keep(connection)
+        return result
+
+    def _complete(self, call: Call, connection: _Connection | None) -> Any:
+        runner = _Runner(self._pool, call, connection)
         try:
             while not call.is_finished:
                 runner.step()
@@ -163,10 +174,10 @@ class Feed[Row](Stream[feeds.Change[Row]]):
 class _Runner:
     """Moves an operation's requests and responses over the connections of a pool."""
 
-    def __init__(self, pool: _Pool, operation: Operation) -> None:
+    def __init__(self, pool: _Pool, operation: Operation, connection: _Connection | None = None) -> None:
         self._pool = pool
         self._operation = operation
-        self._connection: _Connection | None = None
+        self._connection = connection
 
     def step(self, wait_s: float = inf) -> None:
         """Waits for a response for a moment. After an interruption, waits until the next attempt is due."""
@@ -186,7 +197,10 @@ class _Runner:
     def release(self) -> None:
         if (connection := self._connection) is not None:
             self._connection = None
-            self._pool.release(connection, self._operation)
+            if connection.release(self._operation):
+                self._pool.keep(connection)
+            else:
+                connection.close()
 
 
 class _Pool:
@@ -197,24 +211,26 @@ class _Pool:
         self._idle: deque[_Connection] = deque()
         self._all: WeakSet[_Connection] = WeakSet()
 
-    def acquire(self, operation: Operation) -> _Connection:
-        generation = operation.begin_attempt()
-        while self._idle:
+    def take_idle(self, generation: int) -> _Connection | None:
+        while True:
             try:
                 connection = self._idle.pop()
-            except IndexError:  # another thread has taken the last one
-                break
+            except IndexError:
+                return None
             if connection.generation == generation and connection.pid == os.getpid():
                 return connection
             connection.close()
-        timeout_s = min(connect_timeout_s(operation), operation.remaining_s())
-        connection = _Connection(_connect(self._session.settings, self._session.address(generation), timeout_s))
-        connection.generation = generation
-        self._all.add(connection)
+
+    def acquire(self, operation: Operation) -> _Connection:
+        generation = operation.begin_attempt()
+        if (connection := self.take_idle(generation)) is None:
+            timeout_s = min(connect_timeout_s(operation), operation.remaining_s())
+            connected = _connect(self._session.settings, self._session.address(generation), timeout_s)
+            self._all.add(connection := _Connection(connected, generation))
         return connection
 
-    def release(self, connection: _Connection, operation: Operation) -> None:
-        if connection.release(operation) and len(self._idle) < MAX_IDLE_CONNECTIONS and not self._session.is_closed:
+    def keep(self, connection: _Connection) -> None:
+        if len(self._idle) < MAX_IDLE_CONNECTIONS and not self._session.is_closed:
             self._idle.append(connection)
         else:
             connection.close()
@@ -228,9 +244,8 @@ class _Pool:
 
 
 class _Connection:
-    generation = 0
-
-    def __init__(self, connected: socket.socket) -> None:
+    def __init__(self, connected: socket.socket, generation: int) -> None:
+        self.generation = generation
         self.pid = os.getpid()
         self._socket = connected
         self._timeout_s = connected.gettimeout()
@@ -240,6 +255,28 @@ class _Connection:
 
     def __del__(self) -> None:
         self._socket.close()  # of a stream that was dropped, or of a client that was never closed
+
+    def try_shortcut(self, request: Request) -> Any:
+        """Returns the query's result, or else the Call that goes on with this connection. See `Link.shortcut`."""
+        link, sent, data = self._link, 0, b""
+        if (frame := link.shortcut(request)) is None:
+            return Call(request, self.generation)
+        sent_at = time.monotonic()
+        try:
+            try:
+                if self._timeout_s != POLL_S:
+                    self._set_timeout(POLL_S)
+                sent = self._socket.send(frame)
+                data = self._socket.recv(READ_BYTES) if sent == len(frame) else b""
+            except OSError:
+                pass  # the call's first transfer finds the connection as slow or as broken
+            if (result := link.shortcut_result(request, link.last_token, data)) is not NO_RESULT:
+                return result
+        except BaseException:
+            self.close()
+            raise
+        self._unsent += frame[sent:]
+        return Call(request, self.generation).take_over(link.last_token, sent_at)
 
     def exchange(self, operation: Operation, wait_s: float) -> bytes | None:
         """Sends what is due, and returns the response if the next read completes it. Raises Interruption."""
@@ -276,12 +313,15 @@ class _Connection:
         self.shut_down()
         self._socket.close()
 
+    def _set_timeout(self, timeout_s: float) -> None:
+        self._socket.settimeout(timeout_s)
+        self._timeout_s = timeout_s
+
     def _transfer(self, timeout_s: float) -> None:
         self._is_intact = False  # a KeyboardInterrupt may lose bytes at any point below
         try:
             if timeout_s != self._timeout_s:
-                self._socket.settimeout(timeout_s)
-                self._timeout_s = timeout_s
+                self._set_timeout(timeout_s)
             while self._unsent:
                 del self._unsent[: self._socket.send(self._unsent)]
             data = self._socket.recv(READ_BYTES)

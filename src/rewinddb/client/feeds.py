@@ -50,10 +50,8 @@ class Watch(Scan):
             )
         self._include_initial = options.pop("include_initial", False)
         self._feed_options = {name: value for name in ("squash", "live") if (value := options.pop(name, False))}
-        super().__init__(session, query, dict(options))
-        self._query, self._run_options = query, options
-        self._run_options.pop("deadline", None)
-        self._context_tags = self._request.context_tags
+        super().__init__(Request(session, query, options))
+        self._query, self._row_type = query, self._request.row_type
         self.position = self._received = after
 
     def take(self) -> Any:
@@ -67,9 +65,7 @@ class Watch(Scan):
         if not self.has_begun:
             self.queue.clear()
             self._received, self._held_bytes = self.position, 0
-        feed = self._query.changes(**self._feed_options, **self._starting_point())
-        self._request = Request(feed, self._run_options, self.session.settings.db)
-        self._request.context_tags = self._context_tags
+        self._request.replace_term(self._query.changes(**self._feed_options, **self._starting_point()))
         return super()._start(remaining_s)
 
     def _starting_point(self) -> dict[str, Any]:

@@ -9,22 +9,27 @@ import ssl
 import struct
 from collections.abc import Callable
 from math import inf
-from typing import Final
+from typing import Any, Final
 
 from rethinkdb.errors import ReqlAuthError, ReqlDriverError
 from rethinkdb.handshake import HandshakeV1_0
 
 from rewinddb.client.errors import Interruption, Rejection, Silence
 from rewinddb.client.operations import Operation
+from rewinddb.client.requests import Request
 from rewinddb.client.settings import Address, Settings
+from rewinddb.client.values import as_types, decode_response
 
 POLL_S: Final = 0.5  # a shell calls `Link.poll` at least this often while it waits
 PROBE_AFTER_S: Final = 0.9
 READ_BYTES: Final = 1 << 16
 MAX_LOGIN_BYTES: Final = 1 << 14
 UPLOAD_BYTES_PER_S: Final = 10e6  # a probe waits behind a large query
+NO_RESULT: Final = object()
 
 _HEADER: Final = struct.Struct("<QI")  # token, length of the body
+_HEADER_BYTES: Final = _HEADER.size
+_SUCCESSES: Final = (b'{"t":1,', b'{"t":2,')  # an atom, or a whole sequence
 _STOP: Final = b"[3]"
 _PROBE: Final = _HEADER.pack(0, 3) + b"[5]"  # no query has this token, so the response is dropped
 _NOT_A_DRIVER_PORT: Final = "It does not respond like a driver port."
@@ -84,9 +89,39 @@ class Link:
         self._clock = clock
         self._buffer = bytearray()
         self._responses: dict[int, bytes | None] = {}  # by the token of each query that has not been released
-        self._last_token = 0
+        self.last_token = 0
         self._heard_at = -inf
         self.probed_at: float | None = None
+
+    def shortcut(self, request: Request) -> bytes | None:
+        """Returns the frame, with the token `last_token`, for a first attempt that needs no operation.
+
+        An operation costs as much CPU time as all the rest of a get. So a shell may send this frame, wait for up to
+        POLL_S, and call `shortcut_result`. If that has no result, the shell must go on with `Call.take_over`.
+        """
+        if self.probed_at is not None or request.is_profiled or request.deadline_s < 2 * POLL_S:
+            return None
+        body = request.text(request.deadline_s)
+        if body is None or len(body) > READ_BYTES or (request.key is not None and request.key.text is None):
+            return None
+        self.last_token = token = self.last_token + 1
+        self._responses[token] = None
+        return _HEADER.pack(token, len(body)) + body
+
+    def shortcut_result(self, request: Request, token: int, data: bytes = b"") -> Any:
+        """Returns the result of a complete success, or else NO_RESULT. `data` has not been given to `receive` yet."""
+        body = data[_HEADER_BYTES:]
+        if not body or self._buffer or _HEADER.unpack_from(data) != (token, len(body)):
+            if data:
+                self.receive(data)
+            body = self._responses[token] or b""
+        if not body.startswith(_SUCCESSES) or (request.writes and body.find(b'"first_error"') >= 0):
+            self._responses[token] = body or None
+            return NO_RESULT
+        del self._responses[token]
+        response = decode_response(body, request.converters)
+        result = response["r"][0] if response["t"] == 1 else response["r"]
+        return result if request.row_type is None else as_types(result, request.row_type)
 
     def poll(self, operation: Operation) -> bytes:
         """Returns what to send for an operation that needs a response: its request, a probe or nothing.
@@ -102,7 +137,7 @@ class Link:
         body = operation.next_request()
         if is_new:
             self._responses.pop(operation.token, None)
-            operation.token = self._last_token = self._last_token + 1
+            operation.token = self.last_token = self.last_token + 1
             self._responses[operation.token] = None
         operation.sent_at = now + len(body) / UPLOAD_BYTES_PER_S
         return _HEADER.pack(operation.token, len(body)) + body
@@ -112,12 +147,12 @@ class Link:
         self._heard_at, self.probed_at = self._clock(), None
         buffer, tokens = self._buffer, []
         buffer += data
-        while len(buffer) >= _HEADER.size:
+        while len(buffer) >= _HEADER_BYTES:
             token, length = _HEADER.unpack_from(buffer)
-            if len(buffer) < (end := _HEADER.size + length):
+            if len(buffer) < (end := _HEADER_BYTES + length):
                 break
             if token in self._responses:
-                self._responses[token] = bytes(buffer[_HEADER.size : end])
+                self._responses[token] = bytes(buffer[_HEADER_BYTES:end])
                 tokens.append(token)
             del buffer[:end]
         return tokens

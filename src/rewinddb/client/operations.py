@@ -15,9 +15,10 @@ import secrets
 from collections import deque
 from collections.abc import Iterator
 from math import inf
-from typing import Any, Final
+from typing import Any, Final, Self
 
 from rethinkdb import errors, r
+from rethinkdb.ast import ReQLEncoder
 from rethinkdb.ql2_pb2 import Response
 
 from rewinddb.client.errors import (
@@ -32,12 +33,9 @@ from rewinddb.client.errors import (
     server_error,
     without_passwords,
 )
-from rewinddb.client.idempotency import KEY_OPTION, WriteKey
+from rewinddb.client.idempotency import KEY_OPTION
 from rewinddb.client.requests import Request
-from rewinddb.client.session import Session
-from rewinddb.client.settings import checked_deadline
-from rewinddb.client.tables import row_type_of
-from rewinddb.client.values import as_type, decode_response
+from rewinddb.client.values import as_type, as_types, decode_response
 
 PATIENCE_S: Final = 2.0  # for the answer to a probe. It doubles each time that all members have been silent
 FIRST_PAUSE_S: Final = 0.05
@@ -48,7 +46,7 @@ _ATOM: Final = Response.ResponseType.SUCCESS_ATOM
 _PARTIAL: Final = Response.ResponseType.SUCCESS_PARTIAL
 _FIRST_ERROR: Final = Response.ResponseType.CLIENT_ERROR
 _CONTINUE: Final = b"[2]"
-_READ_CLOCK: Final = Request(r.now().to_epoch_time(), {}, None).text(has_context_tags=False)
+_READ_CLOCK: Final = ReQLEncoder().encode([1, r.now().to_epoch_time(), {}]).encode()
 _UNKNOWN_OPTION: Final = re.compile(r"Unrecognized global optional argument `(\w+)`")
 # RethinkDB and earlier releases of RewindDB report no `outcome`, so only a message shows that a failure is transient.
 _NOT_STARTED: Final = "The server is closing this connection, and has not run the query."
@@ -72,22 +70,18 @@ class Operation:
 
     # Class attributes, since most operations never set them.
     is_open = is_waiting = is_finished = is_feed = False
-    token = generation = 0
+    token = 0
     sent_at = -inf
-    _key: WriteKey | None = None  # for a query with effects
-    _is_sent = _reads_clock = _has_context_tags = False  # of the current attempt
+    _is_sent = _reads_clock = False  # of the current attempt
     _failures = _silences = _rejections = 0
     _last_failure = ""
 
-    def __init__(self, session: Session, query: Any, options: dict[str, Any]) -> None:
-        self.session = session
-        deadline_s, given_key = options.pop("deadline", None), options.pop(KEY_OPTION, None)
-        self._deadline_s = session.settings.deadline_s if deadline_s is None else checked_deadline(deadline_s)
-        self._request = Request(query, options, session.settings.db)
-        self._row_type = row_type_of(query)
-        if self._request.writes or self._request.calls_out:
-            self._key = WriteKey(session, given_key)
-        self._deadline = session.clock() + self._deadline_s
+    def __init__(self, request: Request, generation: int = 0) -> None:
+        self.session = request.session
+        self.generation = generation
+        self._request = request
+        self._key = request.key
+        self._deadline = self.session.clock() + request.deadline_s
 
     def begin_attempt(self) -> int:
         """Returns the generation of the connection to use."""
@@ -98,7 +92,7 @@ class Operation:
 
     def renew_deadline(self) -> None:
         """Starts the wait for a result, or for a stream's next batch. A healthy feed may be quiet for any time."""
-        self._deadline = inf if self.is_feed and self.is_open else self.session.clock() + self._deadline_s
+        self._deadline = inf if self.is_feed and self.is_open else self.session.clock() + self._request.deadline_s
 
     def remaining_s(self) -> float:
         """Returns the time until the deadline. Raises Expiry if there is none left."""
@@ -110,7 +104,7 @@ class Operation:
     def patience_s(self) -> float:
         """How long a member may ignore a probe. A query that no other member can take over waits longer."""
         if self._is_sent and not self._can_start_again():
-            return self._deadline_s
+            return self._request.deadline_s
         return PATIENCE_S * (1 << self._silences // len(self.session.settings.addresses))
 
     @property
@@ -145,7 +139,7 @@ class Operation:
             raise self._unless_in_doubt(errors.ReqlDriverError(CLOSED)) from None
         if isinstance(interruption, Expiry):
             cause = f"The last failure was: {self._last_failure}" if self._last_failure else interruption
-            error = DeadlineError(f"The deadline of {self._deadline_s:g} seconds has passed. {cause}")
+            error = DeadlineError(f"The deadline of {self._request.deadline_s:g} seconds has passed. {cause}")
             raise self._unless_in_doubt(error) from None
 
         self.session.leave(self.generation)
@@ -169,14 +163,9 @@ class Operation:
         raise NotImplementedError
 
     def _start(self, remaining_s: float) -> bytes:
-        key_options = self._key.options(remaining_s) if self._key is not None and self._request.writes else {}
-        self._reads_clock = key_options is None
-        if key_options is None:
-            return _READ_CLOCK
-        self._has_context_tags = bool(self._request.context_tags) and self.session.accepts("tags")
-        body = self._request.text(has_context_tags=self._has_context_tags, **key_options)
-        self._is_sent = True
-        return body
+        body = self._request.text(remaining_s)
+        self._is_sent, self._reads_clock = body is not None, body is None
+        return body or _READ_CLOCK
 
     def _can_start_again(self) -> bool:
         """Whether the query can be sent again after an attempt whose outcome is unknown."""
@@ -191,7 +180,7 @@ class Operation:
         outcome = error.outcome or _guess_outcome(error)
         code, was_sent, self._is_sent = outcome.get("code"), self._is_sent, False
         option = unknown[1] if (unknown := _UNKNOWN_OPTION.match(error.message)) else ""
-        if option == "tags" and self._has_context_tags:
+        if option == "tags" and self._request.has_context_tags:
             return self.session.note_refusal("tags")
         if (key := self._key) is None or not was_sent:
             raise Interruption(error.message) if outcome["retryable"] else self._unless_in_doubt(error)
@@ -230,6 +219,12 @@ class Call(Operation):
 
     result: Any = None
 
+    def take_over(self, token: int, sent_at: float) -> Self:
+        """Continues a first attempt that was sent before this object was made: see `Link.shortcut`."""
+        self.token, self.sent_at, self._deadline = token, sent_at, sent_at + self._request.deadline_s
+        self.is_open = self.is_waiting = self._is_sent = True
+        return self
+
     def _start(self, remaining_s: float) -> bytes:
         self.result = None
         return super()._start(remaining_s)
@@ -244,12 +239,9 @@ class Call(Operation):
         else:
             self.result += response["r"]
         self._raise_write_errors(self.result, body)
-        if not self.is_finished:
-            return
-        if (row_type := self._row_type) is not None:
-            rows = self.result
-            self.result = [as_type(row, row_type) for row in rows] if type(rows) is list else as_type(rows, row_type)
-        if self._request.options.get("profile"):
+        if self.is_finished and self._request.row_type is not None:
+            self.result = as_types(self.result, self._request.row_type)
+        if self.is_finished and self._request.is_profiled:
             self.result = {"value": self.result, "profile": response.get("p")}
 
 
@@ -262,17 +254,17 @@ class Scan(Operation):
 
     has_begun = _has_rows = False
 
-    def __init__(self, session: Session, query: Any, options: dict[str, Any]) -> None:
-        super().__init__(session, query, options)
+    def __init__(self, request: Request) -> None:
+        super().__init__(request)
         self.queue: deque[Any] = deque()
 
     def take(self) -> Any:
         """Returns the next item of the queue."""
-        return self.queue.popleft() if self._row_type is None else as_type(self.queue.popleft(), self._row_type)
+        return as_type(self.queue.popleft(), self._request.row_type)
 
     def recover(self, interruption: Interruption) -> float:
         if self._deadline == inf:
-            self._deadline = self.session.clock() + self._deadline_s
+            self._deadline = self.session.clock() + self._request.deadline_s
         return super().recover(interruption)
 
     def _start(self, remaining_s: float) -> bytes:

@@ -3,7 +3,9 @@
 import secrets
 from collections.abc import Callable
 from math import inf
-from typing import Final
+from typing import Any, Final
+
+from rethinkdb.ast import DB
 
 from rewinddb.client.settings import Address, Settings
 
@@ -22,6 +24,7 @@ class Session:
     def __init__(self, settings: Settings, clock: Callable[[], float]) -> None:
         self.settings = settings
         self.clock = clock
+        self.default_options: dict[str, Any] = {"db": [DB.term_type, [settings.db]]} if settings.db else {}
         self.is_closed = False
         self.generation = secrets.randbelow(len(settings.addresses))  # spreads clients over the members
         self._server_clock = (0.0, -inf)  # its offset from `clock`, and until when that is used

@@ -24,11 +24,11 @@ def table[Row](name: str, row_type: type[Row], *, db: str | None = None) -> ast.
     return term
 
 
-def row_type_of(query: Any) -> Any:
-    """Returns the type of the row or rows that a query returns, or None if they are not those of a typed table."""
+def source_of_rows(query: Any) -> Any:
+    """Returns the innermost term whose unchanged row or rows a query returns."""
     while type(query) in KEEPS_ROWS or _selects_by_number(query):
         query = query._args[0]
-    return query.row_type if type(query) is TypedTable else None
+    return query
 
 
 def _selects_by_number(query: Any) -> bool:

@@ -25,6 +25,7 @@ type Converters = Mapping[str, Callable[[dict[str, Any]], Any]]
 """By the name of a pseudo-type, such as TIME."""
 
 _REQL_TYPES: Final = (datetime, bytes, bytearray, memoryview)  # msgspec would make strings of them
+_DOLLAR: Final = ord("$")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _decode_json: Final = msgspec.json.Decoder().decode
 
@@ -73,7 +74,7 @@ def decode_response(body: bytes, converters: Converters) -> dict[str, Any]:
         response: dict[str, Any] = _decode_json(body)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
         raise ReqlDriverError(f"The server's response is not JSON in UTF-8: {error}") from None
-    if b"$reql_type$" in body:
+    if _DOLLAR in body and body.find(b"$reql_type$") >= 0:  # the search for one byte is many times faster
         _convert_pseudo_types(response, converters)
     return response
 
@@ -106,6 +107,11 @@ NATIVE_FORMATS: Final[Converters] = {
     "BINARY": lambda value: b64decode(value["data"]),
     "GROUPED_DATA": lambda value: {recursively_make_hashable(group): rows for group, rows in value["data"]},
 }
+
+
+def as_types(result: Any, row_type: Any) -> Any:
+    """Converts a row or a list of rows."""
+    return [as_type(row, row_type) for row in result] if type(result) is list else as_type(result, row_type)
 
 
 def as_type(row: Any, row_type: Any) -> Any:
