@@ -18,6 +18,10 @@ class BlockingAsyncClient:
 
     def __init__(self, url=None, **options):
         self.client = rewinddb.AsyncClient(url, **options)
+        self.start_loop()
+
+    def start_loop(self):
+        """The child of a fork calls it again."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="async client", daemon=True)
         self._thread.start()
@@ -84,6 +88,18 @@ KINDS = {"blocking": rewinddb.Client, "asyncio": BlockingAsyncClient}
 
 def url_of(*ports, db=""):
     return f"rethinkdb://{','.join(f'127.0.0.1:{port}' for port in ports)}/{db}"
+
+
+def run_briefly(query, client, seconds, **options):
+    """Gives a query up after that time, by a cancellation or else by its deadline. Returns whether it has finished."""
+    try:
+        if isinstance(client, BlockingAsyncClient):
+            client.wait(asyncio.wait_for(query.run(client.client, **options), seconds))
+        else:
+            query.run(client, deadline=seconds, **options)
+    except TimeoutError, rewinddb.OutcomeUnknownError:
+        return False
+    return True
 
 
 def running_queries(conn, word):
