@@ -28,6 +28,8 @@ nav:
       - Architecture: docs/architecture.md
       - Guarantees: docs/guarantees.md
   - Build applications:
+      - The Python client: docs/python-client.md
+      - Web applications in Python: docs/web-applications.md
       - JavaScript and TypeScript: docs/javascript.md
       - Query and shell: docs/shell.md
       - Web console: docs/console.md

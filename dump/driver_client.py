@@ -36,8 +36,6 @@ from rewinddb.operating_system.tls_client import client_context
 log = logging.getLogger("rewinddb.dump")
 r = RethinkDB()
 logging.getLogger("rethinkdb.logger").addHandler(logging.NullHandler())  # or it also prints what it raises
-# The TLS handshake verifies the host. The driver then does so again, with code that knows no IP addresses.
-net.match_hostname = lambda certificate, hostname: None
 RAW_FORMATS = {"time_format": "raw", "binary_format": "raw"}
 MAX_ATTEMPTS = 5
 RECONNECT_TIMEOUT_S = 30.0

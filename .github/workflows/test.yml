@@ -44,6 +44,9 @@ jobs:
         with:
           fetch-depth: 0 # the releases are installed from history
           persist-credentials: false
+      - uses: actions/setup-python@v6 # for the client. The next one becomes `python`
+        with:
+          python-version: "3.15"
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version

@@ -78,6 +78,7 @@ class Guide:
         self.main = self.machine("").serve()
         (directory / "etc/rewinddb").mkdir(parents=True)
         monkeypatch.chdir(directory)
+        monkeypatch.setenv("RETHINKDB_DRIVER_PORT", str(self.main.port))  # for `rewinddb.Client()`
         monkeypatch.setattr(r, "connect", partial(r.connect, port=self.main.port, timeout=DEADLINE_S))
 
     def run(self, page, blocks):

@@ -2,15 +2,16 @@
 
 import itertools
 import os
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from rethinkdb import errors, r
 
+import rewinddb
 from integration.kit.clusters import Cluster
 from integration.kit.proxied_source import SlowLink
+from integration.kit.python_clients import url_of
 from integration.kit.waiting import wait_until
-from tests.manual.code_blocks import read_blocks
 
 CARDS, SYSTEM = r.table("cards"), r.db("rethinkdb")
 OPEN_CARDS = CARDS.filter({"open": True})
@@ -61,7 +62,7 @@ def hastened(code, *replacements):
 
 
 def check_reconnect_loop(directory, subscribe):
-    """Checks the manual's loop in one language.
+    """Checks a loop that keeps a copy of rows, in one language.
 
     `subscribe(ports, **login)` yields the keys of OPEN_CARDS after each change and heartbeat, or raises LoopEnded. It
     requests a heartbeat every second, and reconnects after SILENCE_S without one.
@@ -116,27 +117,23 @@ def _check_permanent_errors(member, subscribe):
             next(copies)
 
 
-def manual_loop():
-    [code] = [block.code for block in read_blocks("docs/changefeeds.md") if "def follow" in block.code]
-    exec(hastened(code, ("heartbeat=10", "heartbeat=1"), ("wait=60", f"wait={SILENCE_S}")), page := {})
-    return page["follow"]
+def test_copy_that_the_python_client_keeps_stays_correct(tmp_path):
+    def follow(client):
+        with client.watch(OPEN_CARDS, include_initial=True) as feed:
+            keys = set()
+            while True:
+                with suppress(TimeoutError):
+                    change = feed.next(1)
+                    keys ^= {row["id"] for row in (change["old_val"], change["new_val"]) if row}
+                yield keys
 
-
-def test_reconnect_loop_of_the_manual_stays_correct(tmp_path):
     def subscribe(ports, **login):
-        in_turn = itertools.cycle(ports)
-        try:
-            yield from manual_loop()(lambda: r.connect("127.0.0.1", next(in_turn), **login), OPEN_CARDS)
-        except errors.ReqlError as error:
-            raise LoopEnded(error.message) from error
+        with rewinddb.Client(url_of(*ports), **login) as client:
+            try:
+                while True:
+                    with suppress(rewinddb.ResumeError):
+                        yield from follow(client)
+            except errors.ReqlError as error:
+                raise LoopEnded(error.message) from error
 
     check_reconnect_loop(tmp_path, subscribe)
-
-
-def test_reconnect_loop_keeps_a_row_that_leaves_one_part_of_a_union(server, conn):
-    r.expr([r.table_create("cards"), CARDS.insert({"id": "a", "open": True})]).run(conn)
-    with closing(manual_loop()(server.connect, OPEN_CARDS.union(CARDS))) as copies:
-        next(copies)
-        CARDS.get("a").update({"open": False}).run(conn)
-        CARDS.insert({"id": "last", "open": True}).run(conn)
-        assert next(itertools.islice(copies, 3, None))["a"] == {"id": "a", "open": False}

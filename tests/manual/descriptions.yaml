@@ -115,6 +115,27 @@ issues:
   unused_rethinkdb_data: "A server has no tables, and [does not use a RethinkDB data directory](rethinkdb-options.md#the-data-directory) next to its own"
   unique_violated: "An earlier release let [duplicates into a unique index](unique-indexes.md#lost-constraints-and-duplicates)"
 
+python client:
+  Client(url=None, **options), AsyncClient(...): "Context managers with `close()` and `db`. The options are `user`, `password`, `db`, `deadline`,
+    and either `ca_file` or an `ssl.SSLContext` as `tls`. They override the URL"
+  query.run(client, **options): "Takes the server's run options except `noreply`, and `deadline` in seconds"
+  client.stream(query, **options): "Returns a `Stream` or `AsyncStream` of rows. `close()`, or leaving its `with` block or its loop, stops the query.
+    `Stream.next(timeout)` raises `TimeoutError` and leaves it usable"
+  client.watch(query, after=None, **options): "Returns a `Feed` or `AsyncFeed`: a stream with a `position`. Each `Change` is a dict with `old_val`, `new_val` and
+    `position`. It also takes `include_initial`, `squash` and `live`. An `AsyncFeed` starts at `async with`, or at the first read"
+  table(name, row_type, db=None): A table whose rows have that type
+  tags(**values): "A context manager that adds [tags](query-history.md#tags) to the queries of this thread or task"
+
+driver faults:
+  Twisted: "**It ignores `ssl=` and sends plain text.** A lost connection leaves its queries waiting"
+  Forks and threads: "Those that share a connection can receive each other's rows"
+  A frozen server: "Queries, and asyncio's `connect`, wait forever"
+  asyncio: A cancelled query or feed keeps running on the server
+  gevent, trio: gevent fails with TLS, and trio when it closes a connection
+  Values: "Integers beyond 2⁵³ are rounded silently. Models, UUIDs, decimals and most enums raise `TypeError`"
+  Errors: "Their texts include the query's values, even passwords"
+  "`url=`": Its password is not percent-decoded
+
 python:
   db.backup: "Backs up the database. `fields`: [those of `backups`](backup.md#from-a-driver)"
   db.backups: Lists the successful backups that contain the database, newest first

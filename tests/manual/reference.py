@@ -263,15 +263,23 @@ def python_api():
     return page(
         "Python API",
         "driver_methods.py and tests/manual/descriptions.yaml",
+        "## Clients",
+        "[The Python client](python-client.md) explains these names of `rewinddb`.",
+        table(["Name", "Description"], [[f"`{name}`", text] for name, text in DESCRIPTIONS["python client"].items()]),
+        "## Methods of the driver",
         """`import rewinddb` adds methods to the official `rethinkdb` driver, whichever is imported first.
 
         Each method builds a query on a [system table](system-tables.md); execute it with `.run(conn)`. A job waits
         unless `wait=False`, returns its row, and raises an error if it fails. Append `_` to a field name that is a
         Python keyword: `as_`, `from_`. Below, `db` is `r.db(name)` and `table` is `r.table(name)`.""",
         table(["Method", "Description"], rows),
+        "## Faults of `r.connect`",
+        """`import rewinddb` fixes the driver's handling of passwords beyond Latin-1, of addresses in certificates, of
+        cancelled asyncio queries and of offsets such as -03:30. These faults remain, but not in the clients.""",
+        table(["Where", "Fault"], [list(row) for row in DESCRIPTIONS["driver faults"].items()]),
         "## Public names",
         inspect.cleandoc(
-            """The public Python interface consists of the methods above, `rewinddb.extend()`, which the import calls,
+            """The public Python interface consists of the names above, `rewinddb.extend()`, which the import calls,
             [`rewinddb.testing`](testing-applications.md),
             and the log formatters named in [conf/logging.yaml](../conf/logging.yaml). All other modules are
             internal and may change."""

@@ -352,7 +352,7 @@ def test_erasure_reaches_a_feed_that_selects_by_value(world, query):
 
 
 def apply_as_documented(items, copies, position):
-    """The loop of docs/changefeeds.md. Returns the position."""
+    """The loop of docs/javascript.md. Returns the position."""
     for item in items:
         if (old := item.get("old_val")) or item.get("new_val"):
             kept = copies.setdefault((old or item["new_val"])["id"], [])
