@@ -11,7 +11,7 @@ from rethinkdb import errors, r
 from rewinddb import DeadlineError, OutcomeUnknownError, ResumeError
 from rewinddb.client.errors import Interruption, Silence
 from rewinddb.client.feeds import MAX_HELD_BYTES, watch
-from rewinddb.client.link import Link
+from rewinddb.client.link import NO_RESULT, Link
 from rewinddb.client.operations import Call, Scan
 from rewinddb.client.requests import Request, tags
 from rewinddb.client.session import Session
@@ -48,6 +48,7 @@ class Shell:
         self.now = 0.0
         self.session = Session(read_settings("rethinkdb://a,b,c", {}), lambda: self.now)
         self.started = []
+        self.has_keys = True
 
     def play(self, operation, *responses):
         responses = list(responses)
@@ -56,7 +57,7 @@ class Shell:
                 operation.begin_attempt()
                 request, operation.sent_at = json.loads(operation.next_request()), self.now
                 if request[1:2] == [[102, [[103, []]]]]:
-                    response = {"t": 1, "r": [SERVER_TIME + self.now]}
+                    response = {"t": 1, "r": [SERVER_TIME + self.now]} if self.has_keys else NO_KEYS
                 else:
                     self.started += [request] if request[0] == 1 else []
                     response = responses.pop(0)
@@ -150,6 +151,14 @@ def test_error_for_the_caller(shell, query, responses, expected):
     assert type(caught.value) is expected
 
 
+def test_server_without_keys_is_recognized_before_a_write_until_it_has_them(shell):
+    for has_keys in (False, False, True):
+        shell.has_keys = has_keys
+        shell.run(WRITE, DONE)
+        shell.now += 11
+    assert [key is not None for key in shell.keys] == [False, False, True]
+
+
 def test_server_without_keys_and_tags_gets_neither(shell):
     closing = failure("The server is closing this connection, and has not run the query.")
     with tags(request="a"):
@@ -218,6 +227,25 @@ def test_link_reads_frames_however_they_are_cut(sizes):
         link.receive(data[:size])
         data = data[size:]
     assert [link.take(call) for call in calls] == [b"x", None, b"xxx"]
+
+
+@pytest.mark.parametrize("cut", [0, 5, 20, None])
+def test_shortcut_gives_the_result_or_leaves_its_attempt_to_a_call(shell, cut):
+    link, request = Link(shell.session.clock), Request(shell.session, WRITE, {"idempotency_key": "a"})
+    assert link.shortcut(request)[12:] == request.text(30)
+    token, body = link.last_token, b'{"t":1,"r":["done"]}'
+    frame = struct.pack("<QI", token, len(body)) + body
+    result = link.shortcut_result(request, token, frame[:cut])
+    if cut is None:
+        assert result == "done"
+        return
+    assert result is NO_RESULT
+    call = Call(request).take_over(token, shell.now)
+    assert link.poll(call) == b""
+    link.receive(frame[cut:])
+    assert link.take(call) == body
+    with pytest.raises(OutcomeUnknownError):
+        shell.play(call, *[LOST] * 100)
 
 
 def test_link_tells_a_slow_query_from_a_frozen_member(shell):

@@ -26,6 +26,7 @@ BRANCH = {
         (None, BRANCH, "admin@branch:28100/", "of admin"),
         ("rethinkdb://app@/shop", BRANCH, "app@branch:28100/shop", "of app"),
         ("rethinkdb://branch:28100", BRANCH, "admin@branch:28100/", "of admin"),
+        ("rethinkdb://db", {"RETHINKDB_DRIVER_PORT": "tcp://set.by.kubernetes:1"}, "admin@db:28015/", ""),
         ("rethinkdb://app@other", BRANCH, "app@other:28015/", ""),
     ],
 )

@@ -1,7 +1,7 @@
 """A value is stored exactly, or refused."""
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import datetime
 
 import numpy as np
@@ -11,7 +11,7 @@ from rethinkdb import ast, errors, r
 
 from rewinddb import Client
 from rewinddb.client.requests import Request
-from rewinddb.client.values import as_type
+from rewinddb.client.values import NATIVE_FORMATS, as_type, decode_response
 
 
 @dataclass
@@ -76,6 +76,15 @@ def test_pydantic_model_inside_a_dataclass_uses_its_aliases_and_types():
     stored = {"owner": {"firstName": "Ann", "site": "https://example.org/", "scores": {"1": 2}}}
     assert sent(shop) == stored
     assert as_type(stored, Shop) == shop
+
+
+def test_private_field_of_a_dataclass_is_stored():
+    assert sent(make_dataclass("Row", ["_id"])(1)) == {"_id": 1}
+
+
+def test_time_that_python_cannot_hold_is_an_error_of_the_driver():
+    with pytest.raises(errors.ReqlDriverError, match="time_format"):
+        decode_response(b'{"r":[{"$reql_type$":"TIME","epoch_time":1e12,"timezone":"+00:00"}]}', NATIVE_FORMATS)
 
 
 def test_connection_of_the_driver_refuses_a_pydantic_model():

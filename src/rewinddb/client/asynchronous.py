@@ -56,11 +56,13 @@ class AsyncClient:
     async def close(self) -> None:
         """Closes all connections. Queries and feeds that are still running fail."""
         self._session.is_closed = True
-        own = self._pool()
+        own = self._pool().keeper
         for pool in list(self._pools.values()):
-            with suppress(RuntimeError):  # its loop is closed
-                pool.loop.call_soon_threadsafe(pool.keeper.cancel)
-        await asyncio.wait([own.keeper])
+            if pool.keeper is not None:
+                with suppress(RuntimeError):  # its loop is closed
+                    pool.keeper.get_loop().call_soon_threadsafe(pool.keeper.cancel)
+        if own is not None:
+            await asyncio.wait([own])
 
     def stream[Row](self, query: RqlQuery[Any, Row], **options: Unpack[RunOptions]) -> AsyncStream[Row]:
         """Iterates over a query's rows while holding one batch of them at a time."""
@@ -99,11 +101,10 @@ class AsyncClient:
             _inherited_pools.extend(self._pools.values())
             self._pools, self._pid = {}, os.getpid()
         loop = asyncio.get_running_loop()
-        pool = self._pools.get(loop)
-        if pool is None or pool.keeper.done():
+        if (pool := self._pools.get(loop)) is None:
             for ended in [one for one in list(self._pools) if one.is_closed()]:
                 self._pools.pop(ended, None)
-            pool = self._pools[loop] = _Pool(self._session, loop)
+            pool = self._pools[loop] = _Pool(self._session)
         return pool
 
 
@@ -136,7 +137,7 @@ class AsyncStream[Item]:
     async def __aiter__(self) -> AsyncIterator[Item]:
         scan = self._scan
         try:
-            while (scan.queue and scan.has_begun) or await self._fill():
+            while (scan.queue and scan.has_begun and not self._is_closed) or await self._fill():
                 yield scan.take()
         finally:
             if not self._is_in_block and not self._is_reading:
@@ -151,7 +152,6 @@ class AsyncStream[Item]:
     async def close(self) -> None:
         """Stops the query, and ends the iteration, also that of another task."""
         self._is_closed = True
-        self._scan.queue.clear()
         self._runner.release()
 
     async def _fill(self, *, needs_item: bool = True) -> bool:
@@ -224,11 +224,10 @@ class _Pool:
         keeper: a task that closes them when it is cancelled, which `asyncio.run` also does at its end.
     """
 
-    def __init__(self, session: Session, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, session: Session) -> None:
         self._session = session
         self._connections: list[_Connection] = []
-        self.loop = loop
-        self.keeper = asyncio.Task(self._keep(), loop=loop, name="rewinddb connections", eager_start=True)
+        self.keeper: asyncio.Task[None] | None = None
 
     def take_open(self, generation: int) -> _Connection | None:
         """Adds a user to a connection that has room. It may still be logging in."""
@@ -245,12 +244,15 @@ class _Pool:
                 old.close_if_unused()
             connection = _Connection(self._session, generation, connect_timeout_s(operation))
             self._connections = [one for one in self._connections if not one.failure] + [connection]
+            if self.keeper is None:
+                self.keeper = asyncio.Task(self._keep(), loop=connection.loop, name="rewinddb client", eager_start=True)
         return connection
 
     async def _keep(self) -> None:
         try:
-            await self.loop.create_future()
+            await asyncio.Event().wait()
         except asyncio.CancelledError:
+            self.keeper = None
             for connection in self._connections:
                 connection.fail(Interruption(CLOSED))
             await asyncio.gather(*(one.opening for one in self._connections), return_exceptions=True)

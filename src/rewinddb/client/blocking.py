@@ -96,7 +96,10 @@ class Client:
 
 
 class Stream[Item]:
-    """The rows of a running query. Leaving its `with` block, or a loop outside one, stops the query on the server."""
+    """The rows of a running query, for one reader at a time.
+
+    Leaving its `with` block, or a loop outside one, stops the query on the server.
+    """
 
     def __init__(self, pool: _Pool, scan: Scan) -> None:
         self._scan = scan
@@ -116,7 +119,7 @@ class Stream[Item]:
     def __iter__(self) -> Iterator[Item]:
         queue, take = self._scan.queue, self._scan.take
         try:
-            while queue or self._fill(inf):
+            while not self._is_closed and (queue or self._fill(inf)):
                 yield take()
         finally:
             if not self._is_in_block:
@@ -127,7 +130,7 @@ class Stream[Item]:
 
     def next(self, timeout: float = inf) -> Item:
         """Returns the next item. After a TimeoutError, the stream can still be read."""
-        if not self._scan.queue and not self._fill(time.monotonic() + timeout):
+        if not self._fill(time.monotonic() + timeout):
             raise StopIteration
         item: Item = self._scan.take()
         return item
@@ -135,7 +138,6 @@ class Stream[Item]:
     def close(self) -> None:
         """Stops the query, and ends the iteration, also that of another thread."""
         self._is_closed = True
-        self._scan.queue.clear()
         self._release()
 
     def _fill(self, until: float) -> bool:
@@ -150,7 +152,8 @@ class Stream[Item]:
 
     def _step(self, wait_s: float = inf) -> None:
         with self._reading:
-            self._runner.step(wait_s)
+            if not self._scan.is_finished:
+                self._runner.step(wait_s)
         if self._is_closed or self._scan.is_finished:
             self._release()
 

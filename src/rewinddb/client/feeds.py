@@ -125,6 +125,7 @@ class LiveWatch(Watch):
     """A live query. Each change has the whole result, so a new feed continues from the last one that was received."""
 
     _result: Any = None
+    _expects_initial = True
 
     def __init__(self, session: Session, query: Any, after: str | None, options: dict[str, Any]) -> None:
         if after is not None:
@@ -133,14 +134,16 @@ class LiveWatch(Watch):
         self._row_type = None
 
     def _starting_point(self) -> dict[str, Any]:
+        self._expects_initial = True
         return {"include_initial": True}
 
     def _add(self, item: dict[str, Any]) -> None:
         result = item["new_val"]
         is_news = result != self._result if self.has_begun else self._include_initial
-        if is_news:
+        if is_news or not self._expects_initial:
             self.queue.append({"old_val": self._result, "new_val": result, "position": None})
-        self._result, self.has_begun = deepcopy(result), True  # the caller may change its own
+        self._result = deepcopy(result)  # the caller may change its own
+        self.has_begun, self._expects_initial = True, False
 
     def _can_start_again(self) -> bool:
         return True

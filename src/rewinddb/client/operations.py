@@ -46,7 +46,8 @@ _ATOM: Final = Response.ResponseType.SUCCESS_ATOM
 _PARTIAL: Final = Response.ResponseType.SUCCESS_PARTIAL
 _FIRST_ERROR: Final = Response.ResponseType.CLIENT_ERROR
 _CONTINUE: Final = b"[2]"
-_READ_CLOCK: Final = ReQLEncoder().encode([1, r.now().to_epoch_time(), {}]).encode()
+# A server without keys refuses this read, so the client finds that out without putting a write in doubt.
+_READ_CLOCK: Final = ReQLEncoder().encode([1, r.now().to_epoch_time(), {KEY_OPTION: "clock"}]).encode()
 _UNKNOWN_OPTION: Final = re.compile(r"Unrecognized global optional argument `(\w+)`")
 # RethinkDB and earlier releases of RewindDB report no `outcome`, so only a message shows that a failure is transient.
 _NOT_STARTED: Final = "The server is closing this connection, and has not run the query."
@@ -182,12 +183,15 @@ class Operation:
         option = unknown[1] if (unknown := _UNKNOWN_OPTION.match(error.message)) else ""
         if option == "tags" and self._request.has_context_tags:
             return self.session.note_refusal("tags")
+        lacks_keys = code == "keys_unavailable" or option.startswith("idempotency_")
+        if lacks_keys and self._reads_clock:
+            return self._note_lack_of_keys()
         if (key := self._key) is None or not was_sent:
             raise Interruption(error.message) if outcome["retryable"] else self._unless_in_doubt(error)
 
-        if code == "keys_unavailable" or option.startswith("idempotency_"):
+        if lacks_keys:
             if key.discard():
-                return self.session.note_refusal(KEY_OPTION)
+                return self._note_lack_of_keys()
             raise Interruption(error.message) if key.is_in_doubt else error
         if code == "key_expired" and key.discard():  # the server's clock has moved since it was read
             self.session.forget_server_time()
@@ -199,6 +203,10 @@ class Operation:
             raise self._outcome_unknown(error.message) from error
         # An earlier attempt may still be on its way, so a failure of this one does not show that nothing is written.
         raise error if outcome["written"] else self._unless_in_doubt(error)
+
+    def _note_lack_of_keys(self) -> None:
+        self.session.note_refusal(KEY_OPTION)
+        self.session.forget_server_time()  # reading it again shows whether that has changed
 
     def _unless_in_doubt(self, error: Any) -> Any:
         return self._outcome_unknown(error.message) if self._key is not None and self._key.is_in_doubt else error

@@ -61,9 +61,10 @@ def read_settings(url: str | None, environment: Mapping[str, str], **options: Un
     parts = _URL.fullmatch("rethinkdb://" if url is None else url)
     if parts is None:
         raise ReqlDriverError(_BAD_URL)
-    named = _address(environment.get("RETHINKDB_HOSTNAME") or "localhost", environment.get("RETHINKDB_DRIVER_PORT"))
-    addresses = tuple(map(_parse_address, parts["hosts"].split(","))) if parts["hosts"] else (named,)
-    if addresses != (named,):
+    host = environment.get("RETHINKDB_HOSTNAME") or "localhost"
+    port = environment.get("RETHINKDB_DRIVER_PORT") or DEFAULT_PORT
+    addresses = tuple(map(_parse_address, parts["hosts"].split(","))) if parts["hosts"] else (_address(host, port),)
+    if [(one.host, str(one.port)) for one in addresses] != [(host, port)]:
         environment = {}  # its password and certificate are those of another server
 
     user = options.get("user") or unquote(parts["user"] or "") or environment.get("RETHINKDB_USER") or "admin"
@@ -96,11 +97,10 @@ def _parse_address(text: str) -> Address:
     parts = _ADDRESS.fullmatch(text.strip())
     if parts is None:
         raise ReqlDriverError(_BAD_URL)
-    return _address(parts["ipv6"] or parts["name"], parts["port"])
+    return _address(parts["ipv6"] or parts["name"], parts["port"] or DEFAULT_PORT)
 
 
-def _address(host: str, port: str | None) -> Address:
-    port = port or DEFAULT_PORT
+def _address(host: str, port: str) -> Address:
     if not (port.isdecimal() and 0 < int(port) < 1 << 16):
         raise ReqlDriverError("A port in the URL or in RETHINKDB_DRIVER_PORT must be a number from 1 to 65535.")
     return Address(host, int(port))

@@ -93,8 +93,11 @@ def _convert_pseudo_types(container: Any, converters: Converters) -> None:
 
 
 def _decode_time(value: dict[str, Any]) -> datetime:
-    instant = _EPOCH + timedelta(0, 0, round(value["epoch_time"] * 1000) * 1000)  # far from 1970, a float is too coarse
-    return instant.astimezone(_time_zone(value["timezone"]))
+    milliseconds = round(value["epoch_time"] * 1000)  # far from 1970, a float is too coarse for `fromtimestamp`
+    try:
+        return (_EPOCH + timedelta(0, 0, 0, milliseconds)).astimezone(_time_zone(value["timezone"]))
+    except OverflowError:
+        raise ReqlDriverError("A time is outside the years 1 to 9999. Read it with time_format='raw'.") from None
 
 
 @cache
