@@ -48,7 +48,7 @@ RUN_STAGES = @$(BIN)/python -m tests.gate $@ "$(IN)" $(SEED) $(ARGS)
 test: $(TOOLS)  ## the quick unit tests; IN=wal for one folder or file
 	$(RUN_STAGES)
 
-check: $(TOOLS)  ## the rest of CI; IN=backup for one subject's unit and integration tests
+check: $(TOOLS) $(STORES)  ## the rest of CI; IN=backup for one subject's unit and integration tests
 	$(RUN_STAGES)
 
 test-all: $(TOOLS) $(STORES) $(VENV)/.extra-site $(VENV)/.extra-release  ## the release gate, which resumes; IN=upgrades for one stage

@@ -24,6 +24,7 @@ from integration.kit.server_watch import pytest_runtest_teardown, watch_servers 
 from integration.kit.upstream import behind, front  # noqa: F401  (fixtures
 from integration.suites import is_extended, is_left_to_upgrades, needs_real_starts, needs_slow_restarts, starts_first
 from rewinddb.app.server_process import COMMAND
+from tests.cloud_lookups import disable_cloud_lookups
 
 
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
@@ -71,6 +72,7 @@ def pytest_xdist_make_scheduler(config, log):
 def pytest_configure(config):
     os.environ["TZ"] = "UTC"  # commands print local times
     time.tzset()
+    disable_cloud_lookups()
     config.stash[FORKED_SERVERS] = forked = ForkedServers()
     config.add_cleanup(forked.close)
     for number, usual in ((signal.SIGINT, signal.default_int_handler), (signal.SIGHUP, signal.SIG_DFL)):

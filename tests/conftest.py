@@ -28,6 +28,7 @@ from hypothesis import HealthCheck, settings
 
 from rewinddb.operating_system.os_calls import sync_file
 from rewinddb.server.host.disks import Lifetime, storage_of
+from tests.cloud_lookups import disable_cloud_lookups
 from tests.example_counts import FULL_EXAMPLES
 
 QUICK_SHARE = 1 / 5
@@ -47,6 +48,7 @@ for name, options in {
     settings.register_profile(name, deadline=None, suppress_health_check=[HealthCheck.too_slow], **options)
 os.environ["TZ"] = "UTC"  # commands print local times
 time.tzset()
+disable_cloud_lookups()
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE") or ("ci" if os.environ.get("CI") else "random"))
 
 

@@ -1,12 +1,13 @@
 """Vault storage backend for Azure Blob Storage. adlfs cannot list from a name on, so listings use Azure's client."""
 
+import weakref
 from collections.abc import Mapping
 from http import HTTPStatus
 from typing import Any, Final
 
 from rewinddb.backup.stores import deadlines
-from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs
-from rewinddb.backup.stores.failures import http_answer
+from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs, use_own_tls_context
+from rewinddb.backup.stores.failures import http_answer, is_not_found
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 from rewinddb.backup.stores.store import ArchivedSize
 
@@ -18,8 +19,13 @@ class AzureStore(BucketStore):
 
     _fs: BoundedFileSystem
 
+    def __init__(self, fs: BoundedFileSystem) -> None:
+        super().__init__(fs)
+        weakref.finalize(self, _close_client, fs.wrapped).atexit = False
+
     @staticmethod
     def open_client(open_fs: OpenFs, options: Mapping[str, Any]) -> Any:
+        use_own_tls_context()
         fs = open_fs({"connection_timeout": deadlines.SILENCE_S, "read_timeout": deadlines.SILENCE_S, **options})
         fs.service_client._config.retry_policy.total_retries = 0  # adlfs has no option for it
         return fs
@@ -35,7 +41,7 @@ class AzureStore(BucketStore):
         try:
             blob = self._fs.run(properties())
         except Exception as error:
-            if http_answer(error)[0] != HTTPStatus.NOT_FOUND:
+            if not is_not_found(error):
                 raise
             return None
         return None if _is_directory(blob) else int(blob.size)
@@ -62,9 +68,16 @@ class AzureStore(BucketStore):
             # An endpoint that does not know `start_from` either ignores it or refuses the request.
             if after and status == HTTPStatus.BAD_REQUEST:
                 return self._list_bucket(bucket, prefix)
-            if status != HTTPStatus.NOT_FOUND or any(found):
+            if not is_not_found(error) or any(found):
                 raise
         return found
+
+
+def _close_client(fs: Any) -> None:
+    """Runs adlfs's finalizers. They refer to their own object, so it would stay in memory until the process exits."""
+    for finalizer in list(weakref.finalize._registry):  # type: ignore[attr-defined]
+        if (pending := finalizer.peek()) is not None and pending[0] is fs:
+            fs.loop.call_soon_threadsafe(deadlines.start_thread, finalizer)  # it waits for that loop
 
 
 def _is_directory(blob: Any) -> bool:

@@ -6,8 +6,16 @@ from typing import Any, NamedTuple
 
 from rewinddb.backup.stores.fsspec_store import FsspecStore
 from rewinddb.backup.stores.store import StoreTraits
+from rewinddb.operating_system.tls_client import client_context
 
 OpenFs = Callable[[Mapping[str, Any]], Any]
+
+
+def use_own_tls_context() -> None:
+    """Gives aiohttp, which the clients of Google Cloud and Azure use, the rules of `client_context`."""
+    from aiohttp import connector
+
+    connector._SSL_CONTEXT_VERIFIED = client_context(None)
 
 
 class Listing(NamedTuple):

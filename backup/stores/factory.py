@@ -3,13 +3,16 @@
 Every call creates a new connection. The instance that fsspec caches may be disconnected or hold outdated credentials.
 """
 
+import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from importlib.util import find_spec
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from rewinddb.backup.stores.directory import DirectoryStore
+from rewinddb.backup.stores.failures import local_files_required
 from rewinddb.backup.stores.store import ObjectStore, StoreTraits
 from rewinddb.model.errors import BadSetting
 
@@ -26,7 +29,16 @@ def open_store(url: str, options: Mapping[str, Any]) -> tuple[ObjectStore, str]:
     if _is_plain_directory(url):
         root = url.removeprefix("file://").rstrip("/")
         return DirectoryStore(root), root
-    return _open_with_fsspec(url, options)
+    from concurrent.futures import wait
+
+    from rewinddb.backup.stores import deadlines  # imports asyncio
+
+    import_client(url)
+    opening = deadlines.start_thread(partial(_open_with_fsspec, url, options))
+    if not wait([opening], deadlines.CONNECT_TIMEOUT_S).done:
+        raise TimeoutError(f"no connection within {deadlines.CONNECT_TIMEOUT_S:.0f} seconds")
+    with local_files_required():
+        return opening.result()
 
 
 def import_client(url: str) -> None:
@@ -34,6 +46,8 @@ def import_client(url: str) -> None:
     if not _is_plain_directory(url):
         from fsspec import get_filesystem_class  # type: ignore[import-untyped]
 
+        # Otherwise gcsfs asks for a bucket's layout over gRPC, with its own retries and no deadline of ours.
+        os.environ.setdefault("GCSFS_EXPERIMENTAL_ZB_HNS_SUPPORT", "false")
         with suppress(ImportError, ValueError):  # `open_store` reports them
             get_filesystem_class(urlsplit(url).scheme)
 

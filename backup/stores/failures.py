@@ -1,6 +1,8 @@
 """Classifies the errors of the stores' client libraries, which are optional and therefore not imported."""
 
 import errno
+from collections.abc import Iterator
+from contextlib import contextmanager
 from enum import Enum, auto
 from http import HTTPStatus
 from typing import Final
@@ -14,6 +16,7 @@ _BUSY_CODES: Final = frozenset(
     }
 )
 _ARCHIVED_CODES: Final = frozenset({"InvalidObjectState", "BlobArchived"})
+_OAUTH_REFUSALS: Final = ("invalid_", "unauthorized_client", "unsupported_", "access_denied")  # of RFC 6749
 _REFUSAL_TYPES: Final = frozenset({"PermissionError", "SFTPPermissionDenied", "SFTPOpUnsupported", "SFTPFailure"})
 _DISCONNECTION_TYPES: Final = frozenset(
     {
@@ -46,12 +49,36 @@ def classify(error: BaseException | None) -> Failure:
         return Failure.ARCHIVED
     if status in _BUSY_STATUSES or code in _BUSY_CODES or "Throttl" in code:
         return Failure.BUSY
+    if "RefreshError" in types and getattr(error, "retryable", False):  # gcsfs passes it on as status 401
+        return Failure.BUSY
+    if "OAuthError" in types:  # Google's federated logins give only the text of the answer
+        return Failure.REFUSED if any(one in str(error) for one in _OAUTH_REFUSALS) else Failure.BUSY
     is_client_error = HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR
     if is_client_error or types & _REFUSAL_TYPES or str(error).startswith("Forbidden"):  # gcsfs has only that text
         return Failure.REFUSED
     if any("Timeout" in name for name in types):
         return Failure.TIMED_OUT
     return Failure.DISCONNECTED if types & _DISCONNECTION_TYPES else Failure.OTHER
+
+
+def is_not_found(error: BaseException | None) -> bool:
+    """Whether this is the store's own answer that an object or bucket does not exist, and not a token service's."""
+    is_login = "Authentication" in type(error).__name__ or getattr(error, "operation_name", "").startswith("AssumeRole")
+    return http_answer(error)[0] == HTTPStatus.NOT_FOUND and not is_login
+
+
+def missing_local_file(error: FileNotFoundError) -> OSError:
+    """Returns an error that cannot be taken for a missing object."""
+    return OSError(f"the client cannot get its credentials or settings: {error}")
+
+
+@contextmanager
+def local_files_required() -> Iterator[None]:
+    """For a block that asks for no object, where only a key or token file can be missing."""
+    try:
+        yield
+    except FileNotFoundError as error:
+        raise missing_local_file(error) from error
 
 
 def read_only_hint(error: BaseException) -> str:

@@ -4,14 +4,17 @@ Listings and uploads use the JSON API. gcsfs cannot list from a name on. Its mul
 bare line feed, so that a parser can take a final carriage return for a part of the boundary.
 """
 
-from collections.abc import Mapping
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
+from http import HTTPStatus
 from inspect import unwrap
 from typing import Any
 from urllib.parse import quote
 
 from rewinddb.backup.stores import deadlines
-from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs
+from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs, use_own_tls_context
+from rewinddb.backup.stores.failures import local_files_required
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 
 
@@ -25,8 +28,11 @@ class GoogleStore(BucketStore):
         from aiohttp import ClientTimeout
 
         timeout = ClientTimeout(sock_connect=deadlines.SILENCE_S, sock_read=deadlines.SILENCE_S)
+        use_own_tls_context()
         fs = open_fs({"requests_timeout": timeout, **options})
-        fs._request = partial(unwrap(type(fs)._request), fs)  # its retries are a decorator, with a fixed count
+        send = partial(unwrap(type(fs)._request), fs)  # its retries are a decorator, with a fixed count
+        fs._request = partial(_request, send, fs.credentials.maybe_refresh)
+        fs.credentials.maybe_refresh = lambda: None  # it would block the event loop, on which all deadlines count
         return fs
 
     def size(self, path: str) -> int | None:
@@ -65,3 +71,19 @@ class GoogleStore(BucketStore):
             if not page.get("nextPageToken"):
                 return found
             query["pageToken"] = page["nextPageToken"]
+
+
+async def _request(
+    send: Callable[..., Awaitable[Any]], renew_token: Callable[[], None], *args: Any, **options: Any
+) -> Any:
+    """Renews the token if that is due, and sends one request."""
+    from gcsfs.retry import HttpError  # type: ignore[import-untyped, import-not-found, unused-ignore]
+    from requests.exceptions import ProxyError  # type: ignore[import-untyped, unused-ignore]
+
+    renewal = asyncio.wrap_future(deadlines.start_thread(renew_token))
+    with local_files_required():
+        await deadlines.run_until_silence(renewal, asyncio.sleep(deadlines.SILENCE_S, deadlines.SILENCE_S))
+    try:
+        return await send(*args, **options)
+    except ProxyError:  # gcsfs's form of this status, which would count as a lost connection
+        raise HttpError({"code": HTTPStatus.BAD_GATEWAY, "message": "Bad Gateway"}) from None

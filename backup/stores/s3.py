@@ -3,7 +3,7 @@
 On its own, s3fs sends a HEAD before each GET, and a LIST after each HEAD that finds nothing.
 """
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from http import HTTPStatus
@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from rewinddb.backup.stores import deadlines
 from rewinddb.backup.stores.bucket import BucketStore, Listing, OpenFs
-from rewinddb.backup.stores.failures import Failure, classify, http_answer
+from rewinddb.backup.stores.failures import Failure, classify, http_answer, is_not_found, missing_local_file
 from rewinddb.backup.stores.fsspec_store import BoundedFileSystem
 from rewinddb.backup.stores.store import ArchivedSize
 
@@ -32,6 +32,14 @@ class BoundedS3(BoundedFileSystem):
     def __init__(self, fs: Any, root: str) -> None:
         super().__init__(fs, root)
         self.kwargs, self.config_kwargs = fs.kwargs, fs.config_kwargs
+
+    def run(self, request: Awaitable[Any], deadline_s: float | None = None) -> Any:
+        try:
+            return super().run(request, deadline_s)
+        except FileNotFoundError as error:  # botocore raises it for a missing token file too
+            if is_not_found(error.__cause__):
+                raise
+            raise missing_local_file(error) from error
 
     def call_s3(self, method: str, *defaults: Any, **arguments: Any) -> Any:
         deadline_s = deadlines.write_deadline_s(0) if method == "delete_objects" else None

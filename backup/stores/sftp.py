@@ -4,6 +4,7 @@ The host key is checked against `known_hosts`, and a file is renamed to its fina
 On its own, sshfs would trust any server and would fall back to copying when a rename is refused.
 """
 
+import asyncio
 import stat
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
@@ -20,6 +21,7 @@ from asyncssh import (
 )
 from fsspec.asyn import sync  # type: ignore[import-untyped]
 
+from rewinddb.backup.stores import deadlines
 from rewinddb.backup.stores.store import DIRECTORY_MODE, FILE_MODE, StoreTraits, partial_name
 from rewinddb.model.errors import BadSetting
 
@@ -28,6 +30,7 @@ DEFAULTS: Final[Mapping[str, Any]] = {
     "keepalive_interval": 5,  # seconds; the connection is closed after four intervals without a byte from the server
     "connect_timeout": 20,  # seconds, including the login
 }
+_CHECKS_PER_SILENCE: Final = 20
 
 
 def connect(open_fs: Callable[[Mapping[str, Any]], Any], options: Mapping[str, Any]) -> SftpStore:
@@ -51,17 +54,32 @@ class SftpStore:
         self._fs = fs
         self._sftp: SFTPClient = sync(fs.loop, lambda: fs.client.start_sftp_client(**client_options))
 
-    def _do[T](self, work: Callable[[SFTPClient], Awaitable[T]]) -> T:
-        """Runs `work` on the connection's event loop and waits for the result."""
+    def _do[T](self, work: Callable[[SFTPClient], Awaitable[T]], deadline_s: float | None = None) -> T:
+        """Runs `work` on the connection's event loop and waits for the result. A timeout ends the connection."""
 
         async def run() -> T:
             try:
-                return await work(self._sftp)
+                return await deadlines.run_until_silence(work(self._sftp), self._until_silence(), deadline_s)
             except SFTPNoSuchFile as error:
                 raise FileNotFoundError(error.reason) from error
+            except TimeoutError:
+                self._fs.client.abort()  # the other threads reconnect, instead of waiting behind that request
+                raise
 
-        result: T = sync(self._fs.loop, run)
-        return result
+        return asyncio.run_coroutine_threadsafe(run(), self._fs.loop).result()
+
+    async def _until_silence(self) -> float:
+        """Returns once the oldest request of the session has been the same for `SILENCE_S`.
+
+        Keepalives test only the SSH connection. A probe would wait behind the blocks of an upload on a slow link,
+        whereas each of those blocks is a request.
+        """
+        oldest, checks = None, 0
+        while checks < _CHECKS_PER_SILENCE:
+            await asyncio.sleep(deadlines.SILENCE_S / _CHECKS_PER_SILENCE)
+            before, oldest = oldest, next(iter(self._sftp._handler._requests), None)
+            checks = checks + 1 if oldest == before else 1
+        return deadlines.SILENCE_S
 
     def read(self, path: str) -> bytes:
         async def read(sftp: SFTPClient) -> bytes:
@@ -78,7 +96,7 @@ class SftpStore:
             return None
 
     def write(self, path: str, content: bytes, sync_directory: bool) -> None:
-        self._do(lambda sftp: _write(sftp, path, content))
+        self._do(lambda sftp: _write(sftp, path, content), deadlines.write_deadline_s(len(content)))
 
     def sync(self, directory: str) -> None:
         """Does nothing: SFTP cannot sync a directory, so durability depends on the server's file system."""

@@ -2,7 +2,7 @@
 
 import asyncio
 import threading
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from typing import Any
 
 import asyncssh
@@ -10,16 +10,23 @@ import asyncssh
 USER, PASSWORD = "keeper", "hunter2"
 
 
+async def never_listing(path: bytes) -> AsyncIterator[None]:
+    await asyncio.Event().wait()
+    yield
+
+
 class SftpServer:
     """An SFTP server.
 
-    `refuses` names the methods of `asyncssh.SFTPServer` that fail, and `calls` lists those that were called.
+    `refuses` names the methods of `asyncssh.SFTPServer` that fail, and `ignores` those that never return. `calls`
+    lists those that were called.
     """
 
     def __init__(self, port: int = 0, key: asyncssh.SSHKey | None = None, password: str = PASSWORD) -> None:
         self.key = key or asyncssh.generate_private_key("ssh-ed25519")
         self.password = password
         self.refuses: dict[str, Exception] = {}
+        self.ignores: set[str] = set()
         self.calls: list[str] = []
         self._connections: list[Any] = []
         self._loop = asyncio.new_event_loop()
@@ -51,6 +58,8 @@ class SftpServer:
             def __getattribute__(self, name: str) -> Any:
                 if name in server.refuses:
                     raise server.refuses[name]
+                if name in server.ignores:
+                    return never_listing if name == "scandir" else lambda *arguments: asyncio.Event().wait()
                 if name in ("fsync", "posix_rename", "rename", "remove"):
                     server.calls.append(name)
                 return super().__getattribute__(name)
