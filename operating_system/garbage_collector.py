@@ -33,6 +33,11 @@ def _count_unfrozen() -> int:
     return sum(map(len, map(gc.get_objects, [None])))
 
 
+def _count_collections() -> int:
+    """`gc.get_count` would not do: in Python 3.14.0 to 3.14.4, whose collector is incremental, it shows none."""
+    return sum(generation["collections"] for generation in gc.get_stats())
+
+
 class GarbageCollector:
     """The policy of one process. A client is a connection or a feed. Each table and index counts as one too."""
 
@@ -41,12 +46,13 @@ class GarbageCollector:
         self._has_frozen = False  # since the last collection of the whole heap
         self._new_clients = 0  # since the last step
         self._clients = 0
+        self._collections = 0  # the count when the unfrozen objects were last all scanned, or frozen
         self._usual_clients = self._usual_blocks = 0  # when the heap was last collected, or had more clients than ever
         self._doubled_ticks = self._urgent_ticks = 0
 
     def start(self) -> None:
         """Call when the process begins to serve. The objects from its startup live as long as it does."""
-        gc.freeze()
+        self._freeze()
         gc.set_threshold(*THRESHOLDS)
         gc.enable()
         self._is_started, self._usual_blocks = True, sys.getallocatedblocks()
@@ -62,17 +68,24 @@ class GarbageCollector:
         self._new_clients = 0
         if not self._is_started:
             return
-        _, young_collections, older_collections = gc.get_count()
-        if young_collections > 1 or older_collections:  # too many to count, and Python has scanned most of them
+        if _count_collections() - self._collections > 1:  # too many to count, and Python has scanned most of them
             gc.collect(0)
         elif _count_unfrozen() < MAX_UNFROZEN:
             return
         else:
-            gc.collect()
+            self._collect_unfrozen()
             if _count_unfrozen() < MAX_UNFROZEN // 2:
                 return
-        gc.freeze()
+        self._freeze()
         self._has_frozen = True
+
+    def _collect_unfrozen(self) -> None:
+        gc.collect()
+        self._collections = _count_collections()
+
+    def _freeze(self) -> None:
+        gc.freeze()
+        self._collections = _count_collections()
 
     def decode_acyclic[T](self, decode: Callable[[bytes], T], encoded: bytes) -> T:
         """Returns `decode(encoded)`, which must have no cycles. The objects of a large result are frozen unscanned.
@@ -87,7 +100,7 @@ class GarbageCollector:
         try:
             return decode(encoded)
         finally:
-            gc.freeze()
+            self._freeze()
             gc.enable()
             self._has_frozen = True
 
@@ -121,7 +134,7 @@ class GarbageCollector:
         if self._has_frozen and self._is_small():
             self._collect_all()
         else:
-            gc.collect()
+            self._collect_unfrozen()
 
     def _is_small(self) -> bool:
         return self._clients < FEW_CLIENTS and gc.get_freeze_count() < SMALL_HEAP  # counting visits each object
@@ -129,7 +142,7 @@ class GarbageCollector:
     def _collect_all(self) -> None:
         gc.unfreeze()
         gc.collect()
-        gc.freeze()
+        self._freeze()
         self._has_frozen, self._doubled_ticks = False, 0
         self._usual_clients, self._usual_blocks = self._clients, sys.getallocatedblocks()
 

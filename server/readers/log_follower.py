@@ -6,11 +6,15 @@ A reader can switch to a newer checkpoint. Entries applied since it requested on
 checkpoint without notifications, because its feeds have already received them.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
-from rewinddb.model.errors import NoSpace, Overloaded
+from rewinddb.model.clocks import MonotonicClock
+from rewinddb.model.errors import NoSpace, Overloaded, RewindError
+from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.server.readers.messages import RaftTerms
 from rewinddb.storage.engine import Engine
 from rewinddb.storage.machine import Machine
@@ -20,13 +24,17 @@ from rewinddb.wal.record import FIRST_ENTRY_KIND
 
 READ_BYTES: Final = 16 << 10
 STEP_BYTES: Final = 256 << 10  # applied between yields
+STUCK_S: Final = 10.0  # a switch blocks the reader, which had better be replaced after this time without progress
 
 
 class LogFollower:
     """Feeds the log to a reader's `machine`. The last of `terms` is assumed to continue until `update_terms`."""
 
-    def __init__(self, machine: Machine, log: Path, terms: RaftTerms) -> None:
+    def __init__(
+        self, machine: Machine, log: Path, terms: RaftTerms, seconds: MonotonicClock = monotonic_seconds
+    ) -> None:
         self._machine = machine
+        self._seconds = seconds
         self._tail = LogTail(log, read_bytes=READ_BYTES)
         self.update_terms(terms)
         self.applied_index = machine.applied_index
@@ -73,25 +81,33 @@ class LogFollower:
     def switch(self, engine: Engine, is_gap: bool, state: StoredState | None = None) -> Engine:
         """Switches to a newer checkpoint. Returns the previous engine, which the caller must close.
 
-        `is_gap` means that the log between the two states is gone and the feeds have been failed. Raises NoSpace.
+        `is_gap` means that the log between the two states is gone and the feeds have been failed. Raises RewindError.
         """
         machine, replay = self._machine, self._replay_buffer or []
-        while not is_gap and self.applied_index < engine.applied_index:
-            self._follow(engine.applied_index)
+        if not is_gap:
+            self._apply_until(engine.applied_index, partial(self._follow, engine.applied_index))
         self._replay_buffer = None
         old = machine.switch(engine, state, keeps_views=True)
         listeners = machine.on_changes, machine.on_catalog
         machine.on_changes = machine.on_catalog = None
         try:
-            while replay and machine.applied_index < replay[-1][0]:
-                try:
-                    machine.apply(replay)
-                except Overloaded:
-                    continue
+            if replay:
+                self._apply_until(replay[-1][0], partial(machine.apply, replay))
         finally:
             machine.on_changes, machine.on_catalog = listeners
         self.applied_index = machine.applied_index
         return old
+
+    def _apply_until(self, log_index: int, step: Callable[[], object]) -> None:
+        """Repeats `step` until that entry is applied. Raises RewindError if that makes no progress."""
+        machine, progress_s = self._machine, self._seconds()
+        while (before := machine.applied_index) < log_index:
+            with suppress(Overloaded):  # the machine keeps the entries and writes them on the next call
+                step()
+            if machine.applied_index > before:
+                progress_s = self._seconds()
+            elif self._seconds() - progress_s >= STUCK_S:
+                raise RewindError(f"log entry {before + 1} was not applied within {STUCK_S:.0f} seconds")
 
     def close(self) -> None:
         self._tail.close()

@@ -139,3 +139,12 @@ def test_collections_resume_after_an_invalid_tree(collector):
     with pytest.raises(json.JSONDecodeError):
         collector.decode_acyclic(json.loads, b"x" * LARGE_MESSAGE_BYTES)
     assert gc.isenabled()
+
+
+def test_large_heap_is_frozen_unscanned_although_python_counts_no_collections(collector, monkeypatch):
+    """As in Python 3.14.0 to 3.14.4."""
+    monkeypatch.setattr(gc, "get_count", lambda: (0, 0, 0))
+    kept = [[] for _ in range(4 * garbage_collector.THRESHOLDS[0])]
+    full_collections, frozen = gc.get_stats()[2]["collections"], gc.get_freeze_count()
+    collector.step()
+    assert gc.get_stats()[2]["collections"] == full_collections and gc.get_freeze_count() - frozen > len(kept) / 2

@@ -1,13 +1,14 @@
 """A reader applies the server's log and switches checkpoints without repeating changes."""
 
 import threading
+from itertools import count
 
 import pytest
 
 from rewinddb.consensus.logstore import LogStore
 from rewinddb.consensus.messages import Entry, EntryKind
 from rewinddb.model.effect import encode
-from rewinddb.model.errors import NoSpace
+from rewinddb.model.errors import NoSpace, Overloaded, RewindError
 from rewinddb.server.readers.log_follower import LogFollower
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.machine import Machine
@@ -149,3 +150,15 @@ def test_log_gap_is_resolved_by_a_new_checkpoint(server):
     assert state_hash(machine.store) == state_hash(server.machine.store)
     assert reported == sorted(set(reported)) and reported[-1] < last
     follower.close()
+
+
+def test_switch_that_makes_no_progress_fails(server):
+    machine = Machine(MemoryEngine(), index_function)
+
+    def refuse(entries):
+        raise Overloaded("The storage engine is stalled.")
+
+    machine.apply = refuse
+    follower = LogFollower(machine, server.store.directory, (1, [(1, 1)]), count().__next__)
+    with pytest.raises(RewindError, match="entry 1 was not applied"):
+        follower.switch(server.checkpoint(), is_gap=False)
