@@ -109,6 +109,7 @@ class Features:
             context.log_time.retention_ms,
             settings.limits.expiry_rows_per_second,
         )
+        context.issues.add(self._expiry.issues)
 
         retention.requirements.append(self.integrity.required_from)
         retention.needs += [

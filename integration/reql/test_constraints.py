@@ -273,3 +273,16 @@ def test_rollback_lifts_both_after_the_setting_allowed_them(source, tmp_path):  
         compare(conn, "shop.rows", "shop.counters")
         cut_over(conn)
         assert (keys(conn, rows), constraints(conn, rows)) == ([1, 4], {})
+
+
+def test_table_with_older_rows_that_never_expire_is_reported_and_can_be_restored(start):
+    conn = start().connect()
+    r.expr([r.table_create("t"), T.index_create("at"), T.insert({"id": 1, "at": 5}), T.index_wait()]).run(conn)
+    T.config().update({"expiry": {"index": "at"}}).run(conn)
+    reported = SYSTEM.table("current_issues").filter({"type": "rows_never_expire"})["info"]["tables"]
+    wait_until(lambda: list(reported.run(conn)) == [["test.t"]], "the issue")
+    before = moment(conn)
+    done(conn, "restores", to=before, tables=["test.t"], **{"as": {"test.t": "test.copy"}})
+    T.get(1).delete().run(conn)
+    done(conn, "restores", to=before, tables=["test.t"], replace=True)
+    assert keys(conn) == keys(conn, r.table("copy")) == [1]

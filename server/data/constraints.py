@@ -1,9 +1,10 @@
 """The constraints that a leader enforces, behind one interface for the commit gate, dry runs and atomic queries."""
 
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Protocol
 
-from rewinddb.model.effect import Effect
+from rewinddb.model.effect import Effect, row_changes
 from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, RowCheck
 from rewinddb.server.data.attempt import Attempt
 
@@ -24,6 +25,39 @@ class ConstraintKind(Protocol):
 
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
         """A `CommitCheck` that raises ConstraintViolation. It sees only the final rows of an atomic query."""
+
+
+class IndependentRowCheck(ABC):
+    """A `RowCheck` that decides each row by itself, and so remembers nothing."""
+
+    size = 0
+
+    @abstractmethod
+    def claim(self, key: bytes, old: bytes | None, new: bytes | None) -> ConstraintViolation | None: ...
+
+    def claim_together(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
+        refused = {}
+        for key, row in rows.items():
+            if (violation := self.claim(key, None, row)) is not None:
+                refused[key] = violation
+            maybe_yield()
+        return refused
+
+    def forget_rows(self) -> None:  # noqa: B027
+        """It has none."""
+
+
+def check_each_row(
+    check_of: Callable[[int], IndependentRowCheck | None], attempt: Attempt, effects: list[Effect]
+) -> None:
+    """`ConstraintKind.check_attempt` for a kind with such checks."""
+    for table_id in attempt.reads.tables:  # a row is read before it is written
+        if (check := check_of(table_id)) is None:
+            continue
+        for _, key, row in row_changes(effects, (table_id,)):
+            if (violation := check.claim(key, None, row)) is not None:
+                raise violation
+            attempt.maybe_yield()
 
 
 class EnforcedConstraints:

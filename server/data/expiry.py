@@ -21,15 +21,17 @@ from rewinddb.proxy.fibers import FiberPool
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.disk import Disk
+from rewinddb.server.data.expiry_check import expiry_check
 from rewinddb.server.data.replica import Replica
 from rewinddb.server.host.background_task import BackgroundTask
 
 log = logging.getLogger("rewinddb.server")
 
-TABLES_PER_TICK: Final = 200  # bounds the cost of idle tables: one index lookup each
+TABLES_PER_TICK: Final = 200  # bounds the cost of idle tables: three index lookups each
 BATCH_ROWS: Final = 200
 BATCH_BYTES: Final = 4 << 20  # of the deleted rows, which applying the entry reads again
 BATCH_S: Final = 0.005  # a batch cannot yield until it is proposed
+MAX_SAMPLED: Final = 10  # entries that are not times; in a multi index, their rows may have a time as well
 MAX_LISTED: Final = 10  # tables in the description of an issue
 
 
@@ -54,6 +56,7 @@ class RowExpiry:
         self._queue: dict[int, WritingQuery | None] = {}  # by table ID, with the query that has not caught up yet
         self._task = BackgroundTask("row expiry", log)
         self._last_error = ""
+        self._timeless: set[int] = set()  # the tables that had a row which can never expire at their last visit
 
     def tick(self) -> None:
         """Call every second."""
@@ -71,6 +74,7 @@ class RowExpiry:
             self._revision = catalog.revision
             expiring = {one for one, constraints in all_constraints(catalog).items() if constraints.is_expiring}
             kept = [one for one in self._tables if one in expiring]
+            self._timeless &= expiring
             self._tables = deque([*kept, *expiring.difference(kept)])
 
     def _run(self) -> None:
@@ -95,6 +99,8 @@ class RowExpiry:
         expiry = None if table is None else constraints_of(table).expiry
         if table is None or expiry is None or expiry.paused or not data.index_ready(expiry.index_id):
             return
+        if query is None:
+            self._note_timeless(table_id, expiry.index_id)
         options = table.options
         low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self._now_ms() / 1000))
         found = data.scan_index_chunk(expiry.index_id, low, high, self._batch_rows)[1]
@@ -120,6 +126,26 @@ class RowExpiry:
             self._queue[table_id] = query
         self._fibers.sleep(len(batch.rows) / self._rows_per_second)
 
+    def _note_timeless(self, table_id: int, index_id: int) -> None:
+        """Looks for a row that is older than the table's expiry, or than the check that refuses such rows."""
+        data, check = self._data, expiry_check(self._data.catalog, table_id)
+        assert check is not None
+        other_types = (None, TIME_KEY), (after_prefix(TIME_KEY), None)
+        keys = (key for low, high in other_types for key in data.scan_index_chunk(index_id, low, high, MAX_SAMPLED)[1])
+        if any((row := data.get(table_id, key)) and check.problem(row) for key in keys):
+            self._timeless.add(table_id)
+        else:
+            self._timeless.discard(table_id)
+
+    def issues(self, catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
+        self._update_tables(self._data.catalog)
+        if names := sorted(catalog.name_of(catalog.tables[one]) for one in self._timeless if one in catalog.tables):
+            text = (
+                f"Some rows of {_listed(names)} never expire, because their value in the expiry index is not a time. "
+                "Convert or delete them, or index a function with r.epoch_time or r.iso8601."
+            )
+            yield Issue.warning("rows_never_expire", "", text, {"tables": names})
+
     def _delete_due(
         self, batch: RowBatch, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
     ) -> bool:
@@ -142,6 +168,11 @@ def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:
     expiries = ((catalog.tables[table_id], one.expiry) for table_id, one in all_constraints(catalog).items())
     names = sorted(catalog.name_of(table) for table, expiry in expiries if expiry and expiry.paused)
     if names:
-        listed = ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")
-        text = f"Row expiry is paused for {listed}. To resume it, set `expiry.paused` to false in `table_config`."
+        text = (
+            f"Row expiry is paused for {_listed(names)}. To resume it, set `expiry.paused` to false in `table_config`."
+        )
         yield Issue.warning("expiry_paused", "", text, {"tables": names})
+
+
+def _listed(names: list[str]) -> str:
+    return ", ".join(names[:MAX_LISTED]) + (", ..." if len(names) > MAX_LISTED else "")

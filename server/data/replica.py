@@ -36,6 +36,7 @@ from rewinddb.server.data.catalog_lock import CatalogLock
 from rewinddb.server.data.commit import CommitGate, PreviewBatch, refuse_row_effects
 from rewinddb.server.data.constraints import EnforcedConstraints
 from rewinddb.server.data.destructive_queries import DestructiveQueries
+from rewinddb.server.data.expiry_check import ExpiryTimes
 from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership, not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, ReplicatedLog, RetainedEntries, SnapshotRows
 from rewinddb.server.data.schemas import Schemas
@@ -106,7 +107,7 @@ class Replica:
         self.transactions = Transactions(self, rows, pending, fibers, atomic_limits, seconds)
         schemas = Schemas(self, rows, pending, fibers, self.transactions)
         self.verifying_schema = schemas.verifying
-        constraints = EnforcedConstraints(schemas, UniqueIndexes(self, rows, pending, fibers))
+        constraints = EnforcedConstraints(schemas, ExpiryTimes(rows), UniqueIndexes(self, rows, pending, fibers))
         self.transactions.commit_checks.append(constraints.check_attempt)
         self.destructive = DestructiveQueries(rows, now_ms, lambda: self.leadership.newest[0])
         self._gate = gate = CommitGate(

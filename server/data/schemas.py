@@ -4,7 +4,7 @@ Invariant: a schema is proposed only if all rows at the end of the log match it,
 against it. Until then it is a candidate, which refuses nothing, but notes the writes that do not match.
 """
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import islice
@@ -12,15 +12,16 @@ from typing import Final
 
 from rewinddb.model import datum as d
 from rewinddb.model.constraints import SCHEMA, schema_effects
-from rewinddb.model.effect import Effect, row_changes
+from rewinddb.model.effect import Effect
 from rewinddb.model.effect_types import AlterTable
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.row_schema import RowSchema, compile_schema
 from rewinddb.reql.context.data import RowReader
-from rewinddb.reql.context.row_check import ConstraintViolation, Refusals, shown_key
+from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
 from rewinddb.reql.context.table_scan import scan_table
 from rewinddb.server.data.attempt import Attempt
+from rewinddb.server.data.constraints import IndependentRowCheck, check_each_row
 from rewinddb.server.data.leadership import Leader, SchemaCandidate
 from rewinddb.server.data.ports import FiberWaiter, LiveRows
 from rewinddb.server.data.transactions import Transactions
@@ -33,11 +34,7 @@ Mismatches = dict[bytes, str]
 """`RowSchema.problem` by primary key."""
 
 
-class _SchemaCheck:
-    """Implements `RowCheck`. A row is decided by itself, so nothing is remembered."""
-
-    size = 0
-
+class _SchemaCheck(IndependentRowCheck):
     def __init__(self, schema: RowSchema | None, candidates: Sequence[SchemaCandidate] = ()) -> None:
         self.schema = schema
         self._candidates = candidates
@@ -57,17 +54,6 @@ class _SchemaCheck:
             if len(candidate.noted) <= MAX_NOTED and (problem := candidate.schema.problem(new)) is not None:
                 candidate.noted[key] = problem
         return None
-
-    def claim_together(self, rows: Mapping[bytes, bytes | None], maybe_yield: Callable[[], object]) -> Refusals:
-        refused = {}
-        for key, row in rows.items():
-            if (violation := self.claim(key, None, row)) is not None:
-                refused[key] = violation
-            maybe_yield()
-        return refused
-
-    def forget_rows(self) -> None:
-        """It has none."""
 
 
 class Schemas:
@@ -110,13 +96,7 @@ class Schemas:
         return known[1]
 
     def check_attempt(self, attempt: Attempt, effects: list[Effect]) -> None:
-        for table_id in attempt.reads.tables:  # a row is read before it is written
-            if (check := self.row_check(table_id)) is None:
-                continue
-            for _, key, row in row_changes(effects, (table_id,)):
-                if (violation := check.claim(key, None, row)) is not None:
-                    raise violation
-                attempt.maybe_yield()
+        check_each_row(self.row_check, attempt, effects)
 
     @contextmanager
     def verifying(self, table_id: int, text: str) -> Iterator[Callable[[], list[Effect]]]:

@@ -101,6 +101,7 @@ issues:
   log_write_error: "A server cannot write its [server log](monitoring.md#when-the-log-stalls), or drops lines because nothing reads it"
   member_not_in_peers: "A member is [missing from `--peers`](deployment.md#from-five-servers-to-three)"
   member_stalled: "A member's disk, storage engine, CPU or link [holds up its log](troubleshooting.md#a-member-is-slow-or-stalled), or the leader lacks a quorum"
+  rows_never_expire: "Some rows have another type than a time in their table's [expiry index](row-expiry.md)"
   storage_damaged: "A server's [rows are damaged](storage-damage.md), or differ from those of other members"
   past_short: "The [recovery window](point-in-time-recovery.md#without-a-vault) is short, for everything or for one table"
   peer_in_other_cluster: "A [peer](cluster.md#servers-that-find-each-other) belongs to another cluster"

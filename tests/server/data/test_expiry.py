@@ -46,10 +46,10 @@ class Expiring(Server):
 def test_rows_are_deleted_when_their_time_has_passed():
     server = Expiring()
     server.insert([-5, 99.999, 100, 100.001, 500])
-    server.run(T.insert([{"id": 5}, {"id": 6, "at": 1}, {"id": 7, "at": "1"}, {"id": 8, "at": r.binary(b"1")}]))
-    assert server.tick() == [3, 4, 5, 6, 7, 8]
+    server.run(T.insert([{"id": 5}, {"id": 6, "at": None}]))
+    assert server.tick() == [3, 4, 5, 6]
     server.now_s = 200
-    assert server.tick() == [4, 5, 6, 7, 8]
+    assert server.tick() == [4, 5, 6]
     entries = len(server.log.payloads)
     server.tick()
     assert len(server.log.payloads) == entries
@@ -147,3 +147,52 @@ def test_starting_needs_write_permission_but_pausing_does_not():
     assert server.run(T.config().update({"expiry": {"paused": True}}), user="bob")["replaced"] == 1
     with pytest.raises(ReqlPermissionError, match="`write`"):
         server.run(T.config().update({"expiry": {"paused": False}}), user="bob")
+
+
+@pytest.mark.parametrize("value", [1, "2020-01-01T00:00:00Z", False, {"a": 1}, r.binary(b"1"), [r.epoch_time(1)]])
+def test_row_that_can_never_expire_is_refused(value):
+    server = Expiring()
+    server.insert([500])
+    for write in (
+        T.insert({"id": 1, "at": value}),
+        T.get(0).update({"at": r.literal(value)}),
+        T.replace({"id": 0, "at": value}),
+    ):
+        assert "can never expire" in server.run(write)["first_error"]
+    with pytest.raises(ReqlOpFailedError, match="can never expire"):
+        server.run(T.insert({"id": 1, "at": value}), atomic=True)
+    assert server.run(T.map(lambda row: row["at"].to_epoch_time())) == [500]
+
+
+@pytest.mark.parametrize(
+    ("function", "is_multi", "accepted", "refused"),
+    [
+        (lambda row: r.epoch_time(row["v"]), False, [500, None], ["500"]),
+        (lambda row: r.branch(row["v"].eq(0), r.error("kept"), row["v"]), False, [0], [1]),
+        (lambda row: row["v"], True, [[], [None], [1, r.epoch_time(500)], r.epoch_time(500)], [[1], 1]),
+    ],
+)
+def test_check_follows_the_index_function(function, is_multi, accepted, refused):
+    server = Expiring()
+    server.run(T.index_create("f", function, multi=is_multi))
+    server.run(T.index_wait())
+    server.run(T.config().update({"expiry": {"index": "f"}}))
+    result = server.run(T.insert([{"id": key, "v": value} for key, value in enumerate([*accepted, *refused])]))
+    assert (server.tick(), result["errors"]) == (list(range(len(accepted))), len(refused))
+    assert not list(server.expiry.issues(server.data.catalog, "name"))
+
+
+@pytest.mark.parametrize("value", [1, "1", True, [1]])
+def test_older_row_that_can_never_expire_raises_an_issue(value):
+    server = Expiring()
+
+    def reported():
+        server.tick()
+        return [issue.info["tables"] for issue in server.expiry.issues(server.data.catalog, "name")]
+
+    server.run(T.config().update({"expiry": None}))
+    server.run(T.insert({"id": 0, "at": value}))
+    server.run(T.config().update(START))
+    assert reported() == [["test.t"]]
+    server.run(T.get(0).update({"at": None}))
+    assert reported() == []
