@@ -193,6 +193,14 @@ def test_run_refuses_what_has_no_complete_value(client, conn):
         TASKS.insert({}).run(client, noreply=True)
 
 
+def test_what_the_server_would_ignore_is_refused(client):
+    with pytest.raises(errors.ReqlDriverError, match="deadline"):
+        TASKS.run(client, timeout=1)
+    for query, options in ((r.db("test"), {}), (TASKS.changes(), {}), (TASKS, {"include_states": True})):
+        with pytest.raises(errors.ReqlDriverError, match="`stream` reads any other feed"):
+            client.watch(query, **options)
+
+
 def test_tags_apply_to_their_own_block_and_thread(client):
     outer, inner = uuid4().hex, uuid4().hex
     with rewinddb.tags(request=outer, user="u"):

@@ -10,9 +10,11 @@ object stays a `Datum`, which `rewinddb.client.values` converts.
 Invariant: for the values that the driver supports, the query's text is the same as without this module.
 """
 
+from collections.abc import Mapping
 from datetime import date
 from enum import Enum
 from functools import cached_property
+from types import MappingProxyType
 from typing import Any, Final
 
 from rethinkdb import ast, r
@@ -30,9 +32,10 @@ _driver_expr: Final = ast.expr
 class Scalar(ast.Datum):  # type: ignore[misc]
     """A `Datum` that JSON carries exactly."""
 
+    _args = ()
+    optargs: Mapping[str, Any] = MappingProxyType({})
+
     def __init__(self, data: Any) -> None:
-        self._args: list[Any] = []
-        self.optargs: dict[str, Any] = {}
         self.data = data
 
 

@@ -119,7 +119,7 @@ issues:
 python client:
   Client(url=None, **options), AsyncClient(...): "Context managers with `close()` and `db`. The options are `user`, `password`, `db`, `deadline`,
     and either `ca_file` or an `ssl.SSLContext` as `tls`. They override the URL"
-  query.run(client, **options): "Takes the server's run options except `noreply`, and `deadline` in seconds"
+  query.run(client, **options): "Takes `deadline` in seconds, and all of the server's run options but `noreply`"
   client.stream(query, **options): "Returns a `Stream` or `AsyncStream` of rows. `close()`, or leaving its `with` block or its loop, stops the query.
     `Stream.next(timeout)` raises `TimeoutError` and leaves it usable"
   client.watch(query, after=None, **options): "Returns a `Feed` or `AsyncFeed`: a stream with a `position`. Each `Change` is a dict with `old_val`, `new_val` and
@@ -136,6 +136,7 @@ driver faults:
   Values: "Integers beyond 2⁵³ are rounded silently. Models, UUIDs, decimals and most enums raise `TypeError`"
   Errors: "Their texts include the query's values, even passwords"
   "`url=`": Its password is not percent-decoded
+  "`rethinkdb-dump` and its other tools": "They fail on Python 3.14 and later; use [RewindDB's](dump-and-restore.md)"
 
 python:
   db.backup: "Backs up the database. `fields`: [those of `backups`](backup.md#from-a-driver)"

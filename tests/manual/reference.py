@@ -273,9 +273,9 @@ def python_api():
         unless `wait=False`, returns its row, and raises an error if it fails. Append `_` to a field name that is a
         Python keyword: `as_`, `from_`. Below, `db` is `r.db(name)` and `table` is `r.table(name)`.""",
         table(["Method", "Description"], rows),
-        "## Faults of `r.connect`",
+        "## Faults of the official driver",
         """`import rewinddb` fixes the driver's handling of passwords beyond Latin-1, of addresses in certificates, of
-        cancelled asyncio queries and of offsets such as -03:30. These faults remain, but not in the clients.""",
+        cancelled asyncio queries and of offsets such as -03:30. These faults remain, but the clients have none.""",
         table(["Where", "Fault"], [list(row) for row in DESCRIPTIONS["driver faults"].items()]),
         "## Public names",
         inspect.cleandoc(

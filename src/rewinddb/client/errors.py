@@ -92,7 +92,7 @@ def server_error(body: bytes, query: Any, outcome: dict[str, Any] | None) -> Any
 def _term_at(term: Any, frames: Any) -> Any:
     for frame in frames:
         parts = term.optargs if isinstance(frame, str) else dict(enumerate(term._args))
-        if frame not in parts:  # the error is in a run option, or inside a model
+        if frame not in parts or isinstance(parts[frame], ast.Datum):  # a value is not shown
             break
         term = parts[frame]
     return term

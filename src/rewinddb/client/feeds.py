@@ -44,12 +44,12 @@ class Watch(Scan):
     _held_bytes = 0
 
     def __init__(self, session: Session, query: Any, after: str | None, options: dict[str, Any]) -> None:
-        if isinstance(query, ast.Changes):
-            raise ReqlDriverError(
-                "`watch` adds `changes` itself. Pass the query without it, and its options to `watch`."
-            )
+        if isinstance(query, ast.Changes | ast.DB):
+            raise ReqlDriverError("`watch` takes a query on rows, without `changes`. `stream` reads any other feed.")
         self._include_initial = options.pop("include_initial", False)
         self._feed_options = {name: value for name in ("squash", "live") if (value := options.pop(name, False))}
+        if ignored := [name for name in options if name.startswith("include_")]:  # as run options, by the server
+            raise ReqlDriverError(f"`watch` has no option `{ignored[0]}`. `stream` reads any other feed.")
         super().__init__(Request(session, query, options))
         self._query, self._row_type = query, self._request.row_type
         self.position = self._received = after

@@ -91,6 +91,8 @@ class Request:
     def _read_options(self, options: dict[str, Any]) -> None:
         if options.get("noreply"):
             raise ReqlDriverError("A client waits for each result, so it has no option `noreply`.")
+        if "timeout" in options:  # the server would ignore it
+            raise ReqlDriverError("The run option for a time limit is `deadline`, not `timeout`.")
         if (deadline_s := options.pop("deadline", None)) is not None:
             self.deadline_s = checked_deadline(deadline_s)
         if isinstance(options.get("db"), str):

@@ -1,5 +1,6 @@
 """Restoring tables from a vault into another server whose data has changed since."""
 
+import re
 import threading
 from dataclasses import replace
 from functools import partial
@@ -249,7 +250,8 @@ def test_adjacent_ranges_are_merged_and_table_is_synced(past):
     assert [tuple(end and key_from_bytes(end) for end in ends) for ends in plan.ranges] == [(1, 5), (7, 9), (11, None)]
     assert (plan.inserted, plan.changed, plan.deleted) == (0, 3, 1)
     assert now.run(T.order_by("key")) == THEN
-    assert now.queries_ending_in("sync") == now.queries[-1:]
+    changes = [found for query in now.queries for found in re.findall(r"\.(insert|delete|replace|sync)\(", str(query))]
+    assert changes.index("sync") == len(changes) - 1 > 0
     assert now.open_connections == 0
     assert (now.run(T.index_list()), now.run(T.get_write_hook())) == ([], None), "a table with rows keeps what it has"
 
