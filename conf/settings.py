@@ -4,7 +4,6 @@ Components take the plain values that they need, not the settings tree. conf/sin
 test keeps the two consistent.
 """
 
-import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -356,8 +355,8 @@ def resolve_data_dir(directory: str | Path) -> Path:
     """Returns the directory with RewindDB's files: the given one, unless it has been converted from RethinkDB's."""
     given = Path(directory)
     converted = given / CONVERTED_DIR
-    is_converted = any(os.access(converted / name, os.F_OK) for name in (_IDENTITY, _SET_ASIDE))
-    return converted if is_converted and not os.access(given / _IDENTITY, os.F_OK) else given
+    is_converted = any(exists(converted / name) for name in (_IDENTITY, _SET_ASIDE))
+    return converted if is_converted and not exists(given / _IDENTITY) else given
 
 
 def check_data_dir_name(name: str) -> None:
