@@ -67,9 +67,11 @@ format: $(VENV)/.tools
 	$(BIN)/ruff format .
 	$(BIN)/ruff check --fix .
 
-dist: $(VENV)/.extra-release  ## an sdist and a wheel in dist/
+dist: $(VENV)/.extra-release  ## an sdist and a wheel in dist/, and the client's wheel
 	rm -rf dist src/*.egg-info/SOURCES.txt
 	$(BIN)/python -m build --quiet --no-isolation
+	$(BIN)/python -m build --quiet --no-isolation --wheel --outdir dist src
+	rm -rf src/build src/rewinddb_client.egg-info
 	$(BIN)/twine check --strict dist/*
 
 bench: $(VENV)/.tools $(VENV)/.extra-plots $(VENV)/.extra-databases $(VENV)/.compiled  ## measures and writes the manual's figures, or ONLY="filters undo"; SHORT=1 for a trial

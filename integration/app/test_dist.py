@@ -17,6 +17,7 @@ from rewinddb.server import VERSION
 pytestmark = pytest.mark.release
 
 WHEEL = ROOT / f"dist/rewinddb-{VERSION}-py3-none-any.whl"
+CLIENT = ROOT / f"dist/rewinddb_client-{VERSION}-py3-none-any.whl"
 SDIST = ROOT / f"dist/rewinddb-{VERSION}.tar.gz"
 
 
@@ -32,9 +33,13 @@ def test_wheel_has_one_package_and_service_files():
     named = set(re.findall(r"/opt/rewinddb/share/rewinddb/([\w.]+)", page))
     assert {"rewinddb.service", "single.yaml"} <= named
     assert named | {"prometheus.yml", "alerts.yml", "logging.yaml"} <= beside
-    assert {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name} == {"rewinddb"}
+    packages = {name.split("/")[0] for name in names if ".dist-info/" not in name and ".data/" not in name}
+    assert packages == {"rewinddb", "rethinkdb-stubs"}
     assert {"rewinddb/conf/single.yaml", "rewinddb/proxy/web/http.py", "rewinddb/cli/main.py"} <= set(names)
     assert "rewinddb/py.typed" in names
+    of_client = {name for name in zipfile.ZipFile(CLIENT).namelist() if ".dist-info/" not in name}
+    assert {"rewinddb/client/blocking.py", "rethinkdb-stubs/py.typed"} < of_client < set(names)
+    assert "rewinddb/cli/main.py" not in of_client
 
 
 def test_sdist_has_the_files_that_readme_links():
