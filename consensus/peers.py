@@ -106,7 +106,7 @@ class PeerLink:
         self.connection = connection
         self._backoff.reset()
         self.status.is_up, self.status.problem = True, ""
-        _log.info("connected to member %d", self.member_id)
+        _log.info("connected to %s", self.links.describe(self.member_id))
         self.snapshot_sender.link_up()
 
     def on_disconnected(self, problem: str) -> None:
@@ -119,7 +119,9 @@ class PeerLink:
             self.snapshot_sender.link_down()
             self.links.member.report_unreachable(self.member_id)
         if problem != self.status.problem:
-            _log.warning("no connection to member %d at %s: %s", self.member_id, self.status.address, problem)
+            _log.warning(
+                "no connection to %s at %s: %s", self.links.describe(self.member_id), self.status.address, problem
+            )
         self.status.is_up, self.status.problem = False, problem
         if self._is_open:
             self.snapshot_sender.tick(self.links.reactor.seconds())
@@ -289,6 +291,7 @@ class PeerLinks:
         self.on_other_cluster = on_other_cluster or (lambda _hello: None)
         self.on_dismissed = on_dismissed or (lambda _reason: None)
         self.on_snapshot_rejected = on_snapshot_rejected or (lambda _reason: None)
+        self.names: Mapping[int, str] = {}  # of the members, for the log
         self.unauthenticated: set[IncomingConnection] = set()
         self.incoming: dict[int, IncomingConnection] = {}
         self._tls = tls
@@ -302,6 +305,10 @@ class PeerLinks:
     def member(self) -> MessageReceiver:
         """The node that the links serve."""
         return self._member()
+
+    def describe(self, member_id: int) -> str:
+        """Such as "member 3 (db3)"."""
+        return f"member {member_id}" + (f" ({self.names[member_id]})" if member_id in self.names else "")
 
     def _admit_known(self, member_id: int, _server_id: str) -> str:
         return "" if member_id in self._links else f"Member {member_id} is unknown to this server."

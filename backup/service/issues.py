@@ -209,7 +209,7 @@ class BackupIssues:
             kind, about = task.task, {"task": task.id, "vaults": task.vaults, "error": task.error}
             if kind in ("verify", "drill") and kind not in seen:
                 seen.add(kind)
-                text = f"The last {kind} of backups failed: {task.error}"
+                text = f"The last {kind} of backups failed: {task.error}{self._advice_on_damage(vault)}"
                 if kind == "verify":
                     yield Issue.critical("backup_verify_failed", kind, text, about)
                 else:
@@ -225,6 +225,15 @@ class BackupIssues:
         if backup is not None and backup.state == FAILED:
             info = {"backup": backup.id, "name": backup.name, "error": backup.error}
             yield Issue.critical("backup_failed", "backup", f"The last backup failed: {backup.error}", info)
+
+    def _advice_on_damage(self, vault: VaultDocument) -> str:
+        """A new backup does not end the issue of a failed check, since the next check reads the damaged one again."""
+        listing = self.inventory.listing(vault)
+        damaged = [] if listing is None else [one.image for one in listing.images if one.damage and not one.held]
+        if not damaged:
+            return ""
+        command = shlex.join(["rewinddb", "expire", "--vault", vault.name, "--image", damaged[-1]])
+        return f"\nOnce a new full backup has replaced the damaged one, run `{command}`, and repeat the check."
 
     def _failed_tasks(self) -> Iterator[tuple[VaultDocument, TaskJob]]:
         """Yields the last task of each kind at each vault's current location, if it failed there."""

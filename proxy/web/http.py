@@ -4,6 +4,7 @@
     POST /ajax/reql/?conn_id=ID                        token (8 bytes) + query JSON -> response frame
     POST /ajax/reql/close-connection?conn_id=ID
     POST /ajax/reql/suggest-index                      query JSON -> an `IndexSuggestion`, or null
+    GET  /ajax/permissions                             the user's effective permissions, by scope
     GET  /  /explorer  /assets/...                     the console (`console/`), which uses the routes above
     GET, POST, DELETE /session                         current user, login, logout: see proxy/web/http_session
     GET  /metrics                                      Prometheus metrics
@@ -238,6 +239,9 @@ class Root(resource.Resource):
             return self._reql(user, request, address)
         if request.method not in (b"GET", b"HEAD"):
             return error_response(request, HttpError(405, "Only GET is allowed here."))
+        if path == b"/ajax/permissions":
+            request.setHeader("content-type", "application/json")
+            return msgspec.json.encode(self._pages.permissions(user))
         if path == b"/metrics":
             request.setHeader("content-type", METRICS_TYPE)
             fibers = self._clients.fibers

@@ -58,6 +58,7 @@ class HttpContent:
         may_read: Decides which tables' metrics a user sees.
         environment: A user-defined label for the server's purpose.
         state: Returns the current readiness state.
+        permissions: Returns a user's effective permissions by scope.
     """
 
     name: str
@@ -66,6 +67,7 @@ class HttpContent:
     environment: str = ""
     state: Callable[[], ServerState] = lambda: ServerState.READY
     connect_to_branch: ConnectToBranch = lambda name, address, on_close: None
+    permissions: Callable[[str], Mapping[str, list[str]]] = lambda user: {}
 
     def metrics_text(self, user: str, maybe_yield: MaybeYield) -> bytes:
         """Formats the metrics visible to a user. Those of a table, vault or member require read permission on it."""

@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 from uuid import uuid4
 
 from twisted.internet.defer import Deferred
+from twisted.python.failure import Failure
 
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.clocks import MonotonicClock
@@ -149,7 +150,7 @@ class AlertService:
                 yield Issue.warning(UNDELIVERED, name, text, {"target": name, "error": delivery.error})
 
     def test(self, name: str) -> Deferred[None]:
-        """Sends a test alert to a target. Fails if it is not delivered."""
+        """Sends a test alert to a target. If it is not delivered, it fails, and the target counts as failing."""
         target, now_ms = self.targets()[name], self.now_ms()
         needs_resolution = target.kind in (PAGERDUTY, ALERTMANAGER)
         alert = Notification(
@@ -164,7 +165,13 @@ class AlertService:
             delivered={},
             is_new=True,
         )
-        return self.send(target, self.source(), [alert]).addCallback(lambda _: self._clear_error(name))
+
+        def note_failure(failure: Failure) -> Failure:
+            if self.targets().get(name) == target:
+                self._set_error(name, self._delivery(name, target, {}), failure.getErrorMessage())
+            return failure
+
+        return self.send(target, self.source(), [alert]).addCallbacks(lambda _: self._clear_error(name), note_failure)
 
     # -- internals
 
@@ -185,8 +192,8 @@ class AlertService:
 
         self.store.update({key: alert for key, alert in changes.items() if is_own(key)})
 
-    def _notify(self, name: str, target: AlertTarget, alerts: Mapping[str, Alert]) -> None:
-        now_s = self.seconds()
+    def _delivery(self, name: str, target: AlertTarget, alerts: Mapping[str, Alert]) -> _Delivery:
+        """Returns a target's delivery state, which starts over if its settings have changed."""
         delivery = self._deliveries.get(name)
         if delivery is None:
             task = BackgroundTask(f"the notification of {name}", log, level=logging.DEBUG, seconds=self.seconds)
@@ -200,6 +207,10 @@ class AlertService:
             delivery.task.make_due()
             delivery.backoff.reset()
             delivery.error, delivery.retry = "", None
+        return delivery
+
+    def _notify(self, name: str, target: AlertTarget, alerts: Mapping[str, Alert]) -> None:
+        now_s, delivery = self.seconds(), self._delivery(name, target, alerts)
         if not delivery.task.is_due and (not delivery.refused or delivery.task.is_running):
             return
         critical_only = target.critical_only
@@ -239,6 +250,12 @@ class AlertService:
             self._clear_error(name)
             self._mark_delivered(name, delivery, states)
 
+    def _set_error(self, name: str, delivery: _Delivery, text: str) -> None:
+        if not delivery.error:
+            delivery.failing_since_s = self.seconds()
+            log.warning("alerts do not reach %s: %s", name, text)
+        delivery.error = text
+
     def _clear_error(self, name: str) -> None:
         delivery = self._deliveries.get(name)
         if delivery is not None and delivery.error:
@@ -262,9 +279,5 @@ class AlertService:
         elif isinstance(error, DeliveryFailed) and error.delivered:
             self._mark_delivered(name, delivery, {key: states[key] for key in states if key in error.delivered})
         delivery.refused = states.keys() if isinstance(error, MessageRefused) else ()
-        now_s, text = self.seconds(), str(error) or type(error).__name__
-        if not delivery.error:
-            delivery.failing_since_s = now_s
-            log.warning("alerts do not reach %s: %s", name, text)
-        delivery.error = text
+        self._set_error(name, delivery, str(error) or type(error).__name__)
         delivery.task.postpone(delivery.backoff.next_delay_s())

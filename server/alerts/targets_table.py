@@ -151,6 +151,8 @@ def _check_mail(target: AlertTarget) -> AlertTarget:
 
 
 def _split(url: str, field: str = "url") -> SplitResult:
+    if any(character.isspace() for character in url):
+        raise refuse(f"The `{field}` is not a valid URL: it contains white space.")
     try:
         parts = urlsplit(url)
         _ = parts.port  # raises for an invalid port

@@ -85,6 +85,8 @@ def old_leader_silence_s(election_timeout_s: float) -> float:
 class Links(Protocol):
     """The connections to the other servers (`server.cluster.links`)."""
 
+    names: Mapping[int, str]
+
     def send_query(self, member: int, payload: bytes) -> bool:
         """Sends a non-Raft message to a member. Returns False if there is no link."""
 
@@ -93,6 +95,7 @@ class Links(Protocol):
 
     def refuse_as_too_old(self, member_id: int) -> None: ...
     def is_linked(self, member: int) -> bool: ...
+    def link_problem(self, member: int) -> str: ...
     def sent_bytes(self, member: int) -> int: ...
     def snapshot_progress(self, member: int) -> tuple[int, int] | None:
         """Returns (bytes received, total bytes) of a snapshot that is being sent to a member."""
@@ -399,6 +402,7 @@ class Cluster:
                 addresses[member.member_id] = self._addresses.get(member.member_id, member.address)
         addresses.pop(self.member_id, None)
         split = {member: split_address(address) for member, address in addresses.items()}
+        self.links.names = {one: member.name for one, member in self._documents.items()}
         self.links.set_members({member: address for member, address in split.items() if address is not None})
 
     def catalog_changed(self, effect: Effect) -> None:

@@ -27,6 +27,7 @@ from rewinddb.server.cluster.progress import Cause
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.disk_space import measure
 from rewinddb.server.data.live.registry import LiveQueries
+from rewinddb.server.monitoring.user_permissions import permissions_of
 from rewinddb.server.system_tables.table import system_table_uuid
 from rewinddb.wal.sync_timer import BUCKETS_S
 
@@ -39,7 +40,12 @@ def monitoring_pages(context: ServerContext, *collectors: Collector) -> HttpCont
     health = HealthCollector(context.cluster, lambda: context.issues.current(catalog), context.directory.path)
     for collector in (*collectors, health, ClientsCollector(context.clients), ServerCollector(context)):
         registry.register(collector)
-    return HttpContent(context.system_tables.server_info.name, registry, partial(_may_read, catalog))
+    return HttpContent(
+        context.system_tables.server_info.name,
+        registry,
+        partial(_may_read, catalog),
+        permissions=lambda user: permissions_of(catalog, context.system_tables.definitions(), user),
+    )
 
 
 def _may_read(catalog: Catalog, user: str, database: str, table: str) -> bool:

@@ -95,6 +95,9 @@ class SystemTables:
         """All table names, including unlisted ones."""
         return sorted(self._tables)
 
+    def definitions(self) -> list[SystemTable]:
+        return list(self._tables.values())
+
     def is_local(self, name: str) -> bool:
         return name in self._tables and not self._tables[name].changes_catalog
 

@@ -484,7 +484,7 @@ def test_connection_failure_is_logged_once_per_reason(caplog: pytest.LogCaptureF
     servers.links[1].set_members({2: ("127.0.0.1", 2)})
     servers.links[1].start()
     servers.wires.let_pass(20)
-    assert [record.args[0] for record in caplog.records] == [2]  # type: ignore[index]
+    assert [text.partition(" at ")[0] for text in caplog.messages] == ["no connection to member 2"]
     servers.wires.listen(2, servers.links[2])
     servers.wires.let_pass(20)
     warnings = [record.getMessage() for record in caplog.records if "to member 2" in record.getMessage()]

@@ -576,6 +576,7 @@ export interface MemberRow {
   health: string;
   quorum: Quorum;
   last_heard?: Timestamp;
+  link_error?: string;
   log: Record<string, number> | null;
   lag_entries: number | null;
   longest_stall_ms?: number;

@@ -81,6 +81,9 @@ class FakeLinks:
     def is_linked(self, member: int) -> bool:
         return not self._members.is_cut
 
+    def link_problem(self, member: int) -> str:
+        return ""
+
     def sent_bytes(self, member: int) -> int:
         return 0
 

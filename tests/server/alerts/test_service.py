@@ -279,6 +279,17 @@ def test_only_the_record_of_the_same_outage_ends_a_servers_own_alert(web, until_
     assert [status for _, status in received(web)] == expected
 
 
+def test_target_is_failing_from_a_failed_test_until_a_good_one(web):
+    server, errors = OneServer({"url": web.url}), []
+    web.answers = [404]
+    server.alerts.test("t").addErrback(errors.append)
+    server.pass_time(3)
+    [row] = server.alerts.rows()
+    assert (row["state"], row["error"]) == ("failing", errors[0].getErrorMessage())
+    server.alerts.test("t")
+    assert [row["state"] for row in server.alerts.rows()] == ["ok"]
+
+
 def test_rate_limited_batch_is_delivered_once(web):
     server = OneServer({"kind": "pagerduty", "url": web.url, "routing_key": "k"})
     statuses = [202, 202, 429] * 2 + [202]
