@@ -5,7 +5,7 @@ import { JobDialog } from './components/jobs';
 import { ErrorMessage } from './components/message';
 import { Toasts } from './components/toasts';
 import { ZONE, plural } from './format';
-import { Dialog } from './components/controls';
+import { Dialog, Empty } from './components/controls';
 import { Icon, type IconName } from './components/icons';
 import { Isolated } from './components/isolated';
 import { Search } from './components/search';
@@ -15,9 +15,11 @@ import { Login } from './pages/login';
 import { resumeJobs } from './state/jobs';
 import { go, href, page, path } from './state/route';
 import { openBranch } from './state/branch';
-import { canOpen } from './state/permissions';
+import { Unreachable, isReachable } from './reql/http';
+import { arePermissionsKnown, canOpen, permissionsError } from './state/permissions';
 import { issueCount } from './state/server';
-import { isReachable, logOut, session, loadSession } from './state/session';
+import { useQuery } from './state/query';
+import { logOut, session, loadSession } from './state/session';
 import { notifyError } from './state/toasts';
 
 const PAGES: Record<string, { title: string; load: () => Promise<{ default: ComponentType }> }> = {
@@ -36,6 +38,24 @@ const PAGES: Record<string, { title: string; load: () => Promise<{ default: Comp
 /** A stable hue for a label. Red and amber are avoided, because they mean errors and the past. */
 const hueOf = (word: string): number =>
   110 + ([...word].reduce((sum, letter) => (sum * 31 + letter.codePointAt(0)!) % 997, 7) % 11) * 20;
+
+const ONLY_ADMIN: Record<string, string> = {
+  branches: 'Only admin can use branches',
+  cluster: 'Only admin can view the cluster',
+};
+
+const Forbidden = ({ name }: { name: string }) => (
+  <div class="page">
+    <h1>{PAGES[name]!.title}</h1>
+    <Empty title={ONLY_ADMIN[name] ?? `You do not have permission to view ${name}`}>
+      {!ONLY_ADMIN[name] && (
+        <p>
+          They are shown to users who can read the database <code>rethinkdb</code>.
+        </p>
+      )}
+    </Empty>
+  </div>
+);
 
 function CurrentPage({ name }: { name: string }) {
   const [loaded, setLoaded] = useState<{ name: string; Page: ComponentType }>();
@@ -59,6 +79,7 @@ function CurrentPage({ name }: { name: string }) {
         <a href={href([])}>Go to the start page</a>
       </div>
     );
+  if (openBranch === null && !canOpen(name)) return <Forbidden name={name} />;
   if (error)
     return (
       <div class="page">
@@ -74,7 +95,9 @@ function CurrentPage({ name }: { name: string }) {
       <loaded.Page />
     </Isolated>
   ) : (
-    <div class="page" aria-busy="true" />
+    <div class="page" aria-busy="true">
+      {!isReachable.value && <ErrorMessage error={new Unreachable()} />}
+    </div>
   );
 }
 
@@ -152,9 +175,8 @@ function Sidebar() {
 
 export function App() {
   const [isSearching, setSearching] = useState(false);
-  const [error, setError] = useState<Error>();
+  const start = useQuery(async () => session.value ?? loadSession(), []);
   useEffect(() => {
-    loadSession().catch(setError);
     const listen = (event: KeyboardEvent): void => {
       if ((event.ctrlKey || event.metaKey) && event.key.toLowerCase() === 'k') {
         event.preventDefault();
@@ -171,14 +193,13 @@ export function App() {
   useEffect(() => {
     document.title = [title, openBranch, session.value?.server ?? 'RewindDB'].filter(Boolean).join(' · ');
   }, [title, session.value?.server]);
-  if (error)
+  if (session.value && (session.value.user === null || page.value === 'login')) return <Login />;
+  if (session.value === null || !arePermissionsKnown.value)
     return (
       <div class="login">
-        <ErrorMessage error={error} />
+        <ErrorMessage error={start.error ?? permissionsError.value} />
       </div>
     );
-  if (session.value === null) return null;
-  if (session.value.user === null || page.value === 'login') return <Login />;
   return (
     <div class="frame">
       <a

@@ -2,8 +2,11 @@
 
 import os
 import re
+import signal
+import threading
 import time
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -14,6 +17,9 @@ from integration.kit.browser import Browser
 from integration.kit.waiting import WaitTimeout, wait_until
 
 AXE = Path(__file__).parents[2] / "console/node_modules/axe-core/axe.min.js"
+TABLE_TABS = [f"data/test/people/{tab}" for tab in ("documents", "indexes", "changes", "settings")]
+PAGES = ["overview", "data", *TABLE_TABS, "explore", "time", "time/writes", "branches", "backups", "cluster", "users"]
+PAGES += ["queries", "logs"]
 VIOLATIONS = """
 const found = await axe.run(document, {resultTypes: ['violations'], ...arguments[0]});
 return found.violations.filter(one => ['serious', 'critical'].includes(one.impact))
@@ -85,6 +91,88 @@ def run(browser, text):
     """Runs a query in the editor."""
     paste(browser, text)
     browser.press("\ue009", "Enter")
+
+
+def show(browser, server, path):
+    """Opens a page of any server."""
+    browser.emulate()
+    browser.open("about:blank")
+    browser.open(f"{address(server)}/#/{path}")
+
+
+def log_in(browser, user, password):
+    browser.fill("[name=user]", user)
+    browser.fill("[name=password]", password)
+    browser.click("form .main")
+    browser.until(f"[aria-label='User {user}']")
+    return browser
+
+
+def type_keys(browser, field, keys):
+    """Types into a field from its beginning. Unlike `fill`, it can leave a time or a number unfinished."""
+    browser.until(field)
+    browser.js("document.activeElement.blur(); find(arguments[0]).focus()", field)
+    for key in keys:
+        browser.press(key)
+
+
+def edit_cell(browser, row, name, text):
+    """Enters a text into a cell of the grid, by the keyboard."""
+    browser.until(f"#row-{row}")
+    names = browser.js("return [...document.querySelectorAll('.grid .head b')].map(one => one.innerText)")
+    type_keys(browser, ".grid", ["Home", *["ArrowDown"] * row, *["\ue012"] * len(names)])
+    type_keys(browser, ".grid", [*["\ue014"] * (names.index(name) + 1), "\ue032"])  # to the right, and F2
+    browser.fill(".grid input", text)
+    browser.press("Enter")
+
+
+def download(browser, button):
+    """Clicks a button, and returns the text of the file that it saves."""
+    browser.js(
+        "window.saved = null; URL.createObjectURL = blob => (window.saved = blob, '');"
+        "HTMLAnchorElement.prototype.click = () => {}"
+    )
+    browser.click(button)
+    browser.until(".toast", "saved")
+    return browser.js_async(
+        """while (!window.saved) await new Promise(done => setTimeout(done, 20));
+        delete HTMLAnchorElement.prototype.click;
+        return new TextDecoder('utf-8', {ignoreBOM: true}).decode(await window.saved.arrayBuffer())"""
+    )
+
+
+def last_query(conn, each=True):
+    """The ID of the newest query or, unless `each`, of the newest line of the query history."""
+    return r.db("rethinkdb").table("writes").get(["-1h", "latest", {"each": each}])["writes"][0]["query"].run(conn)
+
+
+@contextmanager
+def frozen(server):
+    """Stops a server's process. Its ports still accept connections."""
+    os.kill(server.pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(server.pid, signal.SIGCONT)
+
+
+@contextmanager
+def counting_visits(server, table):
+    """Keeps incrementing `visits` in the row 0, and yields the growing list of results."""
+    results, has_ended = [], threading.Event()
+
+    def write():
+        with server.connect() as conn:
+            while not has_ended.wait(0.02):
+                results.append(table.get(0).update({"visits": r.row["visits"] + 1}).run(conn))
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            yield results
+        finally:
+            has_ended.set()
+            writer.result()
 
 
 def violations(browser, options=None):

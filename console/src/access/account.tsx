@@ -1,6 +1,6 @@
 // Dialog that creates a user or changes a password.
-import { useState } from 'preact/hooks';
-import { Dialog, Field } from '../components/controls';
+import { Dialog } from '../components/controls';
+import { TextField, useFields } from '../components/form';
 import { system } from '../reql/terms';
 import type { Action } from '../state/actions';
 import { session } from '../state/session';
@@ -15,48 +15,30 @@ export function AccountDialog({
   onClose: () => void;
   onCreated?: (name: string) => void;
 }) {
-  const [name, setName] = useState(user ?? '');
-  const [password, setPassword] = useState('');
+  const [{ id, password }, bind] = useFields({ id: '', password: '' });
   const save: Action = async writer => {
     if (user !== undefined) return writer.write(system('users').get(user).update({ password }));
-    const id = name.trim();
-    await writer.write(system('users').insert({ id, password }), `A user named ${id} already exists.`);
+
+    await writer.write(system('users').insert({ id, password }), { ifTaken: `A user named ${id} already exists.` });
     return onCreated?.(id);
   };
   return (
     <Dialog
       title={user === undefined ? 'New user' : `Password of ${user}`}
       action={user === undefined ? 'Create' : 'Save'}
-      isReady={name.trim() !== '' && (user === undefined || password !== '')}
       onClose={onClose}
       onAction={save}
     >
-      {user === undefined && (
-        <Field label="Name">
-          <input
-            autoFocus
-            required
-            autocomplete="off"
-            autocapitalize="off"
-            spellcheck={false}
-            value={name}
-            onInput={event => setName(event.currentTarget.value)}
-          />
-        </Field>
-      )}
-      <Field
+      {user === undefined && <TextField label="Name" autoFocus required {...bind('id')} />}
+      <TextField
         label="Password"
         hint={user === undefined ? 'Without a password, the name alone is enough to log in.' : undefined}
-      >
-        <input
-          type="password"
-          required={user !== undefined}
-          autoFocus={user !== undefined}
-          autocomplete="new-password"
-          value={password}
-          onInput={event => setPassword(event.currentTarget.value)}
-        />
-      </Field>
+        type="password"
+        required={user !== undefined}
+        autoFocus={user !== undefined}
+        autocomplete="new-password"
+        {...bind('password')}
+      />
       {user === session.value?.user && <p>You will have to log in again with the new password.</p>}
     </Dialog>
   );

@@ -1,6 +1,8 @@
 // Global, database and table permissions. The most specific grant applies.
 import { useState } from 'preact/hooks';
-import { Choice, Dialog, Field } from '../components/controls';
+import { Dialog } from '../components/controls';
+import { Choice, SelectField, useFields } from '../components/form';
+import { mayWriteSystem } from '../state/permissions';
 import type { PermissionRow } from '../reql/rows';
 import { type Term, r, system } from '../reql/terms';
 import type { Action } from '../state/actions';
@@ -17,9 +19,11 @@ const HINTS: Partial<Record<Permission, string>> = {
 
 export const grants = (): Term => system('permissions').filter((row: Term) => row('user').ne('admin'));
 
-const scopeOf = ({ database, table }: Partial<PermissionRow>): string => [database, table].filter(Boolean).join('.');
+export const GLOBAL = '*';
+const scopeOf = ({ database, table }: Partial<PermissionRow>): string =>
+  [database, table].filter(Boolean).join('.') || GLOBAL;
 const labelOf = (scope: string): string =>
-  scope === '' ? 'Global' : scope.includes('.') ? scope : `Database ${scope}`;
+  scope === GLOBAL ? 'Global' : scope.includes('.') ? scope : `Database ${scope}`;
 
 /** withUser: adds a column with the user's name. */
 export function GrantTable({
@@ -58,13 +62,15 @@ export function GrantTable({
               <td>{describe(grant, true)}</td>
               <td>{describe(grant, false)}</td>
               <td class="right">
-                <button
-                  class="link"
-                  aria-label={`Change the permissions of ${grant.user}: ${labelOf(scopeOf(grant))}`}
-                  onClick={() => onEdit(grant)}
-                >
-                  Change
-                </button>
+                {mayWriteSystem('permissions') && (
+                  <button
+                    class="link"
+                    aria-label={`Change the permissions of ${grant.user}: ${labelOf(scopeOf(grant))}`}
+                    onClick={() => onEdit(grant)}
+                  >
+                    Change
+                  </button>
+                )}
               </td>
             </tr>
           ))}
@@ -74,7 +80,7 @@ export function GrantTable({
   );
 }
 
-/** Edits one user's permissions in one scope ("", "db" or "db.table"). given: the existing grants. */
+/** Edits one user's permissions in one scope (GLOBAL, "db" or "db.table"). given: the existing grants. */
 export function GrantDialog({
   users,
   scopes,
@@ -88,16 +94,19 @@ export function GrantDialog({
   start: Partial<PermissionRow>;
   onClose: () => void;
 }) {
-  const [user, setUser] = useState(start.user ?? users[0] ?? '');
-  const [scope, setScope] = useState(scopeOf(start));
+  const [{ user, scope }, bind] = useFields({
+    user: start.user ?? '',
+    scope: start.id || start.database ? scopeOf(start) : '',
+  });
   const [changed, setChanged] = useState<Partial<Record<Permission, Setting>>>({});
   const set = given.find(grant => grant.user === user && scopeOf(grant) === scope)?.permissions ?? {};
   const permissions = (Object.keys(PERMISSIONS) as Permission[]).filter(
-    permission => permission !== 'connect' || scope === '',
+    permission => permission !== 'connect' || scope === GLOBAL || changed.connect,
   );
   const now = (permission: Permission): Setting =>
     changed[permission] ?? (set[permission] === undefined ? '' : set[permission] ? 'yes' : 'no');
   const grant: Action = async writer => {
+    if (!permissions.some(permission => permission in changed)) throw new Error('Choose a permission to change.');
     const describe = Object.fromEntries(
       permissions
         .filter(permission => permission in changed)
@@ -105,45 +114,25 @@ export function GrantDialog({
     );
     const [db, table] = scope.split('.');
     await writer.write(
-      !db
+      scope === GLOBAL
         ? r.grant(user, describe)
         : table
           ? r.db(db).table(table).grant(user, describe)
           : r.db(db).grant(user, describe),
     );
   };
-  const inherited = scope === '' ? 'Not set' : 'Inherit';
+  const inherited = scope === GLOBAL ? 'Not set' : 'Inherit';
   return (
-    <Dialog title="Permissions" action="Save" isWide isReady={user !== ''} onClose={onClose} onAction={grant}>
-      <div class="row wrap">
-        <Field label="User">
-          <select
-            value={user}
-            onChange={event => {
-              setUser(event.currentTarget.value);
-              setChanged({});
-            }}
-          >
-            {users.map(name => (
-              <option key={name}>{name}</option>
-            ))}
-          </select>
-        </Field>
-        <Field label="Scope">
-          <select
-            value={scope}
-            onChange={event => {
-              setScope(event.currentTarget.value);
-              setChanged({});
-            }}
-          >
-            {scopes.map(name => (
-              <option key={name} value={name}>
-                {labelOf(name)}
-              </option>
-            ))}
-          </select>
-        </Field>
+    <Dialog title="Permissions" action="Save" isWide onClose={onClose} onAction={grant}>
+      <div class="row wrap fields">
+        <SelectField label="User" prompt="Choose a user" options={users} {...bind('user')} />
+        <SelectField
+          label="Scope"
+          prompt="Choose a scope"
+          options={scopes.map(name => [name, labelOf(name)] as const)}
+          problem={changed.connect && scope !== GLOBAL ? 'Connect can only be set globally.' : undefined}
+          {...bind('scope')}
+        />
       </div>
       {permissions.map(permission => (
         <div class="row wrap apart" key={permission}>

@@ -3,10 +3,11 @@ import { ActionButton } from '../components/action';
 import { Message } from '../components/message';
 import { restoreSeconds } from '../components/outcomes';
 import { ago, bytes, plural, msOf, seconds, formatTime } from '../format';
-import { Pill } from '../components/controls';
+import { Confirm, Pill } from '../components/controls';
 import type { JobDocument, TaskJob } from '../reql/rows';
 import { system } from '../reql/terms';
-import { type Vault, isUnavailable } from '../state/server';
+import { mayWriteSystem } from '../state/permissions';
+import { type Vault, earliestMs, isUnavailable } from '../state/server';
 
 function formatRetention(retention: Vault['retention']): string {
   const rule = (field: string, before: string, unit: string): string[] =>
@@ -22,9 +23,33 @@ function formatRetention(retention: Vault['retention']): string {
     : 'everything is kept';
 }
 
-export function VaultCard({ vault, onRemove }: { vault: Vault; onRemove: () => void }) {
+/** A damaged backup fails every verification, also after a new one has replaced it. */
+function DeleteDamaged({ vault, image }: { vault: Vault; image: string }) {
+  return mayWriteSystem('backup_tasks') ? (
+    <Confirm
+      button="Delete …"
+      class="link"
+      title={`Delete the damaged backup ${image}?`}
+      action="Delete"
+      onAction={writer =>
+        writer.start({
+          table: 'backup_tasks',
+          title: `Deletion of ${image}`,
+          row: { task: 'delete', vaults: [vault.name], images: [image] },
+        })
+      }
+    >
+      <p>
+        Its intact tables can then no longer be restored either, so take a full backup first. Afterwards, verify the
+        vault {vault.name} again.
+      </p>
+    </Confirm>
+  ) : null;
+}
+
+export function VaultCard({ vault }: { vault: Vault }) {
   const inventory = isUnavailable(vault) ? null : vault.inventory,
-    since = inventory?.ranges.at(-1)?.first_ms;
+    since = earliestMs(vault);
   const verified = vault.last_verification;
   const state =
     vault.state === 'ok' && vault.restore_problem ? 'may not restore' : vault.state.replace('new image', 'base backup');
@@ -55,9 +80,10 @@ export function VaultCard({ vault, onRemove }: { vault: Vault; onRemove: () => v
       )}
       {vault.restore_problem && <p class="bad">A restore from this vault may fail: {vault.restore_problem}.</p>}
       {inventory?.damaged.map(({ name, why }) => (
-        <p class="bad wraps" key={name}>
-          Damaged: {why}
-        </p>
+        <div class="bad" key={name}>
+          <Message text={`Damaged: ${why}`} />
+          {/^images\/[^/]+\/manifest$/.test(name) && <DeleteDamaged vault={vault} image={name.split('/')[1]!} />}
+        </div>
       ))}
       <dl class="facts" style={{ margin: '12px 0' }}>
         <dt>Archive lag</dt>
@@ -80,6 +106,8 @@ export function VaultCard({ vault, onRemove }: { vault: Vault; onRemove: () => v
             ? `${bytes(inventory.stored_bytes)}, ${plural(inventory.images.length, 'base backup')}`
             : 'unknown'}
         </dd>
+        <dt>Contents checked</dt>
+        <dd>{inventory ? ago(msOf(inventory.seen)) : 'not yet'}</dd>
         <dt>Verified</dt>
         <dd>
           {verified ? (
@@ -97,23 +125,35 @@ export function VaultCard({ vault, onRemove }: { vault: Vault; onRemove: () => v
         </dd>
       </dl>
       <div class="row wrap">
-        <ActionButton
-          action={writer =>
-            writer.start({
-              table: 'backup_tasks',
-              title: `Verification of ${vault.name}`,
-              row: { task: 'verify', vaults: [vault.name] },
-            })
-          }
-        >
-          Verify
-        </ActionButton>
-        <ActionButton action={writer => writer.write(system('vaults').get(vault.id).update({ pause: !vault.pause }))}>
-          {vault.pause ? 'Resume' : 'Pause'}
-        </ActionButton>
-        <button class="button plain danger" onClick={onRemove}>
-          Remove
-        </button>
+        {mayWriteSystem('backup_tasks') && (
+          <ActionButton
+            action={writer =>
+              writer.start({
+                table: 'backup_tasks',
+                title: `Verification of ${vault.name}`,
+                row: { task: 'verify', vaults: [vault.name] },
+              })
+            }
+          >
+            Verify
+          </ActionButton>
+        )}
+        {mayWriteSystem('vaults') && (
+          <>
+            <ActionButton
+              action={writer => writer.write(system('vaults').get(vault.id).update({ pause: !vault.pause }))}
+            >
+              {vault.pause ? 'Resume' : 'Pause'}
+            </ActionButton>
+            <Confirm
+              title={`Remove the vault ${vault.name}?`}
+              action="Remove"
+              onAction={writer => writer.write(system('vaults').get(vault.id).delete())}
+            >
+              <p class="wraps">It will receive no more changes. Its contents stay at {vault.url}</p>
+            </Confirm>
+          </>
+        )}
       </div>
     </section>
   );
@@ -166,7 +206,12 @@ export function StoredBackups({ vaults }: { vaults: Vault[] }) {
               <td>
                 {image.kind}
                 {image.held && ', held'}
-                {image.damage && <div class="bad">Damaged: {image.damage}</div>}
+                {image.damage && (
+                  <div class="bad">
+                    <Message text={`Damaged: ${image.damage}`} />
+                    <DeleteDamaged vault={vault} image={image.image} />
+                  </div>
+                )}
               </td>
               <td class="nowrap wide-only">{image.depends_on}</td>
               <td class="right nowrap">{bytes(image.stored_bytes)}</td>

@@ -1,7 +1,10 @@
 // Dialogs that add a vault or a schedule.
+
 import { useState } from 'preact/hooks';
 import { ZONE } from '../format';
-import { Dialog, Field } from '../components/controls';
+import { Dialog } from '../components/controls';
+import { NAME, SelectField, TextField, useFields } from '../components/form';
+
 import { system } from '../reql/terms';
 import { type Action, WriteRejected } from '../state/actions';
 import { serverStatus } from '../state/server';
@@ -18,6 +21,15 @@ export const JOB_LABELS: Record<string, string> = {
   synthesise: 'Synthetic backup',
   look: 'Vault inventory',
 };
+
+const SCHEDULED = ['backup', 'full', 'consolidate', 'drill', 'verify'];
+/** With the last three fields of their cron expressions. */
+const FREQUENCIES = [
+  ['* * *', 'Every day'],
+  ['hour', 'Every hour'],
+  ...DAYS.map((day, at) => [`* * ${at}`, `Every ${day}`] as const),
+  ['1 * *', 'On the first of the month'],
+] as const;
 
 /** Describes a cron expression in English. An unusual expression is shown as it is. */
 export function describeCron(cron: string): string {
@@ -40,14 +52,13 @@ export function describeCron(cron: string): string {
 }
 
 export function AddVault({ onClose, isFirst }: { onClose: () => void; isFirst: boolean }) {
-  const [name, setName] = useState(isFirst ? 'main' : '');
-  const [url, setUrl] = useState('');
-  const [days, setDays] = useState(isFirst ? '30' : '');
+  const [{ name, url, days }, bind] = useFields({ name: isFirst ? 'main' : '', url: '', days: isFirst ? '30' : '' });
   const [refused, setRefused] = useState<{ url: string; why: string }>();
   const isTaken = (serverStatus.value?.vaults ?? []).some(vault => vault.name === name);
   const add: Action = async writer => {
     const location = url.startsWith('/') ? `file://${url}` : url;
     const retention = days ? { window_days: Number(days) } : null;
+    setRefused(undefined);
     try {
       await writer.write(system('vaults').insert({ id: name, name, url: location, retention, check_place: true }));
     } catch (failure) {
@@ -61,44 +72,49 @@ export function AddVault({ onClose, isFirst }: { onClose: () => void; isFirst: b
     <Dialog
       title={isFirst ? 'Your first vault' : 'New vault'}
       action="Add and back up"
-      isReady={name !== '' && !isTaken && url !== '' && refused?.url !== url}
       onClose={onClose}
       onAction={add}
     >
       <p class="muted">
         Changes are archived in the vault within a second. You can restore any point in time after its first backup.
       </p>
-      <Field label="Name" problem={isTaken ? `A vault named ${name} already exists.` : undefined}>
-        <input required pattern="[A-Za-z0-9_\-]+" value={name} onInput={event => setName(event.currentTarget.value)} />
-      </Field>
-      <Field
+      <TextField
+        label="Name"
+        problem={isTaken ? `A vault named ${name} already exists.` : undefined}
+        required
+        {...NAME}
+        {...bind('name')}
+      />
+      <TextField
         label="Location"
-        problem={refused?.url === url ? refused.why : undefined}
+        refusal={refused?.url === url ? refused.why : undefined}
         hint="A directory on a different disk from the data, such as /mnt/backup, or s3://bucket/prefix or sftp://user@host/path"
-      >
-        <input
-          required
-          autoFocus
-          aria-invalid={refused?.url === url}
-          placeholder="/mnt/backup/rewinddb"
-          value={url}
-          onInput={event => setUrl(event.currentTarget.value)}
-        />
-      </Field>
-      <Field label="Retention in days" hint="Leave empty to keep everything.">
-        <input type="number" min={1} value={days} onInput={event => setDays(event.currentTarget.value)} />
-      </Field>
+        required
+        autoFocus
+        placeholder="/mnt/backup/rewinddb"
+        {...bind('url')}
+      />
+      <TextField
+        label="Retention in days"
+        hint="Leave empty to keep everything."
+        type="number"
+        min={1}
+        {...bind('days')}
+      />
     </Dialog>
   );
 }
 
 export function AddSchedule({ onClose }: { onClose: () => void }) {
-  const [action, setAction] = useState('backup');
-  const [often, setOften] = useState('* * *');
-  const [clock, setClock] = useState('03:00');
+  const [{ action, often, clock, name }, bind] = useFields({
+    action: 'backup',
+    often: '* * *',
+    clock: '03:00',
+    name: '',
+  });
   const [hour, minute] = clock.split(':').map(Number);
   const cron = often === 'hour' ? `${minute} * * * *` : `${minute} ${hour} ${often}`;
-  const [name, setName] = useState('');
+
   const add: Action = writer =>
     writer.write(
       system('backup_schedules').insert({
@@ -110,43 +126,15 @@ export function AddSchedule({ onClose }: { onClose: () => void }) {
     );
   return (
     <Dialog title="New schedule" action="Add" onClose={onClose} onAction={add}>
-      <Field label="Job">
-        <select value={action} onChange={event => setAction(event.currentTarget.value)}>
-          {['backup', 'full', 'consolidate', 'drill', 'verify'].map(one => (
-            <option key={one} value={one}>
-              {JOB_LABELS[one]}
-            </option>
-          ))}
-        </select>
-      </Field>
-      <div class="row wrap">
-        <Field label="Frequency">
-          <select value={often} onChange={event => setOften(event.currentTarget.value)}>
-            <option value="* * *">Every day</option>
-            <option value="hour">Every hour</option>
-            {DAYS.map((day, at) => (
-              <option key={day} value={`* * ${at}`}>
-                Every {day}
-              </option>
-            ))}
-            <option value="1 * *">On the first of the month</option>
-          </select>
-        </Field>
-        <Field label="At">
-          <input type="time" required value={clock} onInput={event => setClock(event.currentTarget.value)} />
-        </Field>
-        <Field label="Name">
-          <input
-            placeholder="automatic"
-            pattern="[A-Za-z0-9_\-]*"
-            value={name}
-            onInput={event => setName(event.currentTarget.value)}
-          />
-        </Field>
+      <SelectField label="Job" options={SCHEDULED.map(one => [one, JOB_LABELS[one]!] as const)} {...bind('action')} />
+      <div class="row wrap fields">
+        <SelectField label="Frequency" options={FREQUENCIES} {...bind('often')} />
+        <TextField label="At" type="time" required {...bind('clock')} />
+        <TextField label="Name" placeholder="automatic" {...NAME} {...bind('name')} />
       </div>
       <p>
         <strong>
-          {JOB_LABELS[action]} {describeCron(cron)}, {ZONE}.
+          {clock ? `${JOB_LABELS[action]} ${describeCron(cron)}, ${ZONE}.` : 'The schedule needs a time.'}
         </strong>
       </p>
     </Dialog>

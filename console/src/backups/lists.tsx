@@ -3,10 +3,11 @@ import { ActionButton } from '../components/action';
 import { Message } from '../components/message';
 import { restoreSeconds } from '../components/outcomes';
 import { count, msOf, seconds, formatTime } from '../format';
-import { Pill } from '../components/controls';
+import { Confirm, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
 import type { BackupJob, ScheduleDocument, ScheduleStatus, TaskJob } from '../reql/rows';
 import { type Term, system } from '../reql/terms';
+import { mayWriteSystem } from '../state/permissions';
 import { JOB_LABELS, describeCron } from './forms';
 
 export type Schedule = Omit<ScheduleDocument, 'last_due_ms'> & ScheduleStatus;
@@ -26,19 +27,26 @@ export function Schedules({ schedules }: { schedules: Schedule[] }) {
               {one.name}, {one.enabled ? `next ${formatTime(msOf(one.next_run))}` : 'paused'}
             </span>
           </span>
-          <ActionButton
-            class="button plain"
-            action={writer => writer.write(schedule(one).update({ enabled: !one.enabled }))}
-          >
-            {one.enabled ? 'Pause' : 'Resume'}
-          </ActionButton>
-          <ActionButton
-            class="button plain icon"
-            label={`Remove ${one.name}`}
-            action={writer => writer.write(schedule(one).delete())}
-          >
-            <Icon name="close" size={16} />
-          </ActionButton>
+          {mayWriteSystem('backup_schedules') && (
+            <>
+              <ActionButton
+                class="button plain"
+                action={writer => writer.write(schedule(one).update({ enabled: !one.enabled }))}
+              >
+                {one.enabled ? 'Pause' : 'Resume'}
+              </ActionButton>
+              <Confirm
+                class="button plain icon"
+                label={`Remove ${one.name}`}
+                button={<Icon name="close" size={16} />}
+                title={`Remove the schedule ${one.name}?`}
+                action="Remove"
+                onAction={writer => writer.write(schedule(one).delete())}
+              >
+                <p>It starts no more jobs. Existing backups are kept.</p>
+              </Confirm>
+            </>
+          )}
         </li>
       ))}
     </ul>

@@ -1,6 +1,7 @@
 // Driver code that connects to a branch.
 import { useState } from 'preact/hooks';
-import { Choice, CopyButton } from '../components/controls';
+import { CopyButton } from '../components/controls';
+import { Choice } from '../components/form';
 import type { BranchRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import { useQuery } from '../state/query';

@@ -3,7 +3,8 @@ import type { Action } from '../state/actions';
 import { own } from './branch';
 import { useState } from 'preact/hooks';
 import { formatTime } from '../format';
-import { Choice, Dialog, Field } from '../components/controls';
+import { Dialog } from '../components/controls';
+import { Check, ChoiceField, TextField, useFields } from '../components/form';
 import { type Term, r } from '../reql/terms';
 import { viewedTime, viewedMs } from '../state/route';
 import type { BranchRow } from '../reql/rows';
@@ -13,10 +14,12 @@ const HOUR_S = 3600;
 const LIFETIMES_S = { day: 24 * HOUR_S, week: 7 * 24 * HOUR_S, ever: null } as const;
 
 export function NewBranch({ onClose }: { onClose: () => void }) {
-  const [name, setName] = useState('');
-  const [of, setOf] = useState<'now' | 'then'>(viewedTime.value === null ? 'now' : 'then');
-  const [lifetime, setLifetime] = useState<keyof typeof LIFETIMES_S>('week');
-  const [keepsPasswords, setKeepsPasswords] = useState(false);
+  const [{ name, of, lifetime, keepsPasswords }, bind] = useFields({
+    name: '',
+    of: viewedTime.value === null ? 'now' : 'then',
+    lifetime: 'week' as keyof typeof LIFETIMES_S,
+    keepsPasswords: false,
+  });
   const [created, setCreated] = useState<BranchRow>();
   if (created)
     return (
@@ -46,58 +49,43 @@ export function NewBranch({ onClose }: { onClose: () => void }) {
     };
     const response = await writer.write<{ changes: { new_val: BranchRow }[] }>(
       own('branches').insert(row, { returnChanges: true }),
-      `A branch named ${name} already exists.`,
+      { ifTaken: `A branch named ${name} already exists.` },
     );
     setCreated(response.changes[0]!.new_val);
     return false;
   };
   return (
     <Dialog title="New branch" action="Create" onClose={onClose} onAction={create}>
-      <Field label="Name" hint="Letters, digits, - and _">
-        <input
-          autoFocus
-          required
-          maxLength={64}
-          pattern="[A-Za-z0-9][A-Za-z0-9_\-]*"
-          value={name}
-          onInput={event => setName(event.currentTarget.value)}
-        />
-      </Field>
+      <TextField
+        label="Name"
+        hint="Letters, digits, - and _"
+        title="Start with a letter or a digit, and use no other signs than - and _."
+        autoFocus
+        required
+        maxLength={64}
+        pattern="[A-Za-z0-9][A-Za-z0-9_\-]*"
+        {...bind('name')}
+      />
       {viewedTime.value !== null && (
-        <div class="field">
-          <span>Data</span>
-          <Choice
-            label="Data"
-            value={of}
-            onChange={setOf}
-            options={[
-              ['then', `As of ${at === null ? viewedTime.value : formatTime(at, true)}`],
-              ['now', 'As of now'],
-            ]}
-          />
-        </div>
-      )}
-      <div class="field">
-        <span>Lifetime</span>
-        <Choice
-          label="Lifetime"
-          value={lifetime}
-          onChange={setLifetime}
+        <ChoiceField
+          label="Data"
           options={[
-            ['day', 'A day'],
-            ['week', 'A week'],
-            ['ever', 'Unlimited'],
+            ['then', `As of ${at === null ? viewedTime.value : formatTime(at, true)}`],
+            ['now', 'As of now'],
           ]}
+          {...bind('of')}
         />
-      </div>
-      <label class="check">
-        <input
-          type="checkbox"
-          checked={keepsPasswords}
-          onChange={event => setKeepsPasswords(event.currentTarget.checked)}
-        />
-        Keep this server's passwords
-      </label>
+      )}
+      <ChoiceField
+        label="Lifetime"
+        options={[
+          ['day', 'A day'],
+          ['week', 'A week'],
+          ['ever', 'Unlimited'],
+        ]}
+        {...bind('lifetime')}
+      />
+      <Check {...bind('keepsPasswords')}>Keep this server's passwords</Check>
     </Dialog>
   );
 }

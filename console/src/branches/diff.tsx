@@ -4,7 +4,7 @@ import { own } from './branch';
 import { count, formatCompared, plural } from '../format';
 import { Empty, Pill } from '../components/controls';
 import { Changes } from '../components/document';
-import type { BranchDiff as Diff, Renaming, TableChanges } from '../reql/rows';
+import type { BranchDiff as Diff, Renaming, SettingChange, TableChanges } from '../reql/rows';
 import { branchUrl } from '../state/branch';
 import { ON_REQUEST, useQuery } from '../state/query';
 import { href, query, setParams } from '../state/route';
@@ -29,6 +29,13 @@ function describeRows({ before, after, inserted, deleted, changed, rows_before, 
   return `${count(inserted)} inserted, ${count(deleted)} deleted, ${count(changed)} changed (${total})`;
 }
 
+/** A schema is stored as JSON text. */
+function parsed({ setting, before, after }: SettingChange): SettingChange {
+  const parse = (value: unknown): unknown =>
+    setting === 'schema' && typeof value === 'string' ? JSON.parse(value) : value;
+  return { setting, before: parse(before), after: parse(after) };
+}
+
 function Schema({ table: { indexes, write_hook: hook, settings } }: { table: TableChanges }) {
   if (!indexes.length && !hook && !settings.length) return null;
   return (
@@ -49,7 +56,7 @@ function Schema({ table: { indexes, write_hook: hook, settings } }: { table: Tab
           <code class="muted">{latest(hook)}</code>
         </li>
       )}
-      {settings.map(({ setting, before, after }) => (
+      {settings.map(parsed).map(({ setting, before, after }) => (
         <li key={setting}>
           <span>
             Setting <strong>{setting}</strong>

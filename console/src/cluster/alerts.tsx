@@ -1,7 +1,8 @@
 // Alert targets: where notifications about issues are sent.
 import { useState } from 'preact/hooks';
 import { ActionButton } from '../components/action';
-import { Dialog, Field, Pill } from '../components/controls';
+import { Confirm, Dialog, Pill } from '../components/controls';
+import { Check, NAME, SelectField, TextField, useFields } from '../components/form';
 import { Icon } from '../components/icons';
 import { ErrorMessage, Message } from '../components/message';
 import type { AlertTarget, TargetStatus } from '../reql/rows';
@@ -38,115 +39,76 @@ const KINDS: Record<string, { title: string; urlLabel: string; hint: string; exa
 
 /** The destination, without the parts of a URL that may be secret. */
 const destinationOf = ({ kind, url, to }: Target): string =>
-  kind === 'mail' ? to.join(', ') : kind === 'pagerduty' ? '' : new URL(url).host;
+  kind === 'mail' ? to.join(', ') : kind === 'pagerduty' ? '' : (URL.parse(url)?.host ?? '');
 
 function AddTarget({ taken, onClose }: { taken: string[]; onClose: () => void }) {
-  const [kind, setKind] = useState('slack');
-  const [name, setName] = useState('');
-  const [url, setUrl] = useState('');
-  const [key, setKey] = useState('');
-  const [to, setTo] = useState('');
-  const [file, setFile] = useState('');
-  const [proxy, setProxy] = useState('');
-  const [usesStarttls, setUsesStarttls] = useState(true);
-  const [isCritical, setCritical] = useState(false);
-  const [hasDestructive, setDestructive] = useState(true);
+  const [{ kind, name, url, key, to, file, proxy, starttls, critical, destructive }, bind] = useFields({
+    kind: 'slack',
+    name: '',
+    url: '',
+    key: '',
+    to: '',
+    file: '',
+    proxy: '',
+    starttls: true,
+    critical: false,
+    destructive: true,
+  });
   const { urlLabel, hint, example } = KINDS[kind]!;
   const isTaken = taken.includes(name);
   const add: Action = async writer => {
     const more =
       kind === 'mail'
-        ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file, starttls: usesStarttls }
+        ? { to: to.split(/[\s,]+/).filter(Boolean), password_file: file, starttls }
         : kind === 'pagerduty'
           ? { routing_key: key, proxy }
           : { proxy };
-    const subjects = { critical_only: isCritical, destructive_queries: hasDestructive };
+    const subjects = { critical_only: critical, destructive_queries: destructive };
     await writer.write(
       system('alert_targets').insert({ name, kind, ...subjects, ...(urlLabel ? { url } : {}), ...more }),
     );
   };
   return (
-    <Dialog title="New alert target" action="Add" isReady={name !== '' && !isTaken} onClose={onClose} onAction={add}>
-      <Field label="Type">
-        <select value={kind} onChange={event => setKind(event.currentTarget.value)}>
-          {Object.entries(KINDS).map(([one, { title }]) => (
-            <option key={one} value={one}>
-              {title}
-            </option>
-          ))}
-        </select>
-      </Field>
-      <Field label="Name" problem={isTaken ? `A target named ${name} already exists.` : undefined}>
-        <input
-          required
-          autoFocus
-          pattern="[A-Za-z0-9_\-]+"
-          placeholder="on-call"
-          value={name}
-          onInput={event => setName(event.currentTarget.value)}
-        />
-      </Field>
-      {urlLabel && (
-        <Field label={urlLabel} hint={hint}>
-          <input
-            required
-            spellcheck={false}
-            placeholder={example}
-            value={url}
-            onInput={event => setUrl(event.currentTarget.value)}
-          />
-        </Field>
-      )}
+    <Dialog title="New alert target" action="Add" onClose={onClose} onAction={add}>
+      <SelectField
+        label="Type"
+        options={Object.entries(KINDS).map(([one, { title }]) => [one, title] as const)}
+        {...bind('kind')}
+      />
+      <TextField
+        label="Name"
+        problem={isTaken ? `A target named ${name} already exists.` : undefined}
+        required
+        autoFocus
+        placeholder="on-call"
+        {...NAME}
+        {...bind('name')}
+      />
+      {urlLabel && <TextField label={urlLabel} hint={hint} required placeholder={example} {...bind('url')} />}
       {kind === 'pagerduty' && (
-        <Field label="Integration key" hint="The key of an Events API v2 integration.">
-          <input required spellcheck={false} value={key} onInput={event => setKey(event.currentTarget.value)} />
-        </Field>
+        <TextField label="Integration key" hint="The key of an Events API v2 integration." required {...bind('key')} />
       )}
-      {kind === 'mail' && (
+      {kind === 'mail' ? (
         <>
-          <Field label="To" hint="Separate addresses with commas.">
-            <input
-              required
-              placeholder="ops@example.com"
-              value={to}
-              onInput={event => setTo(event.currentTarget.value)}
-            />
-          </Field>
-          <Field label="Password file" hint="A path on each server. Only needed to log in.">
-            <input spellcheck={false} value={file} onInput={event => setFile(event.currentTarget.value)} />
-          </Field>
-          <label class="check">
-            <input
-              type="checkbox"
-              name="starttls"
-              checked={usesStarttls}
-              onChange={event => setUsesStarttls(event.currentTarget.checked)}
-            />
-            Use STARTTLS if it is offered (required to log in)
-          </label>
+          <TextField
+            label="To"
+            hint="Separate addresses with commas."
+            required
+            placeholder="ops@example.com"
+            {...bind('to')}
+          />
+          <TextField label="Password file" hint="A path on each server. Only needed to log in." {...bind('file')} />
+          <Check {...bind('starttls')}>Use STARTTLS if it is offered (required to log in)</Check>
         </>
-      )}
-      {kind !== 'mail' && (
-        <Field
+      ) : (
+        <TextField
           label="Proxy"
           hint="An http://, https://, socks5:// or socks5h:// URL, or none. Leave empty to use the server's proxy variables."
-        >
-          <input name="proxy" spellcheck={false} value={proxy} onInput={event => setProxy(event.currentTarget.value)} />
-        </Field>
-      )}
-      <label class="check">
-        <input type="checkbox" checked={isCritical} onChange={event => setCritical(event.currentTarget.checked)} />
-        Critical issues only
-      </label>
-      <label class="check">
-        <input
-          type="checkbox"
-          name="destructive"
-          checked={hasDestructive}
-          onChange={event => setDestructive(event.currentTarget.checked)}
+          {...bind('proxy')}
         />
-        Also report destructive queries, such as drops and mass deletions
-      </label>
+      )}
+      <Check {...bind('critical')}>Critical issues only</Check>
+      <Check {...bind('destructive')}>Also report destructive queries, such as drops and mass deletions</Check>
     </Dialog>
   );
 }
@@ -158,7 +120,7 @@ export function Alerts() {
     5,
   );
   const [isAdding, setAdding] = useState(false);
-  const [target, setTarget] = useState<Target>();
+
   const rowOf = ({ name }: Target): Term => system('alert_targets').get(name);
   return (
     <section class="card stack">
@@ -180,7 +142,9 @@ export function Alerts() {
           <div class="row wrap">
             <div class="row" style={{ flex: '1 1 260px', minWidth: 0 }}>
               <i class={`dot ${target.state === 'ok' ? 'good' : target.error ? 'bad' : ''}`} />
-              <strong>{target.name}</strong>
+              <strong class="truncate" style={{ flex: '0 0 auto', maxWidth: '70%' }}>
+                {target.name}
+              </strong>
               <span class="truncate muted">
                 {[KINDS[target.kind]?.title, destinationOf(target)].filter(Boolean).join(', ')}
                 {target.critical_only && ', critical issues only'}
@@ -202,9 +166,13 @@ export function Alerts() {
             >
               {target.enabled ? 'Pause' : 'Resume'}
             </ActionButton>
-            <button class="button plain danger" onClick={() => setTarget(target)}>
-              Remove
-            </button>
+            <Confirm
+              title={`Remove ${target.name}?`}
+              action="Remove"
+              onAction={writer => writer.write(rowOf(target).delete())}
+            >
+              <p>It will receive no more alerts.</p>
+            </Confirm>
           </div>
           {target.error && (
             <div class="bad">
@@ -214,17 +182,6 @@ export function Alerts() {
         </div>
       ))}
       {isAdding && <AddTarget taken={(value ?? []).map(({ name }) => name)} onClose={() => setAdding(false)} />}
-      {target && (
-        <Dialog
-          title={`Remove ${target.name}?`}
-          isDestructive
-          action="Remove"
-          onClose={() => setTarget(undefined)}
-          onAction={writer => writer.write(rowOf(target).delete())}
-        >
-          <p>It will receive no more alerts.</p>
-        </Dialog>
-      )}
     </section>
   );
 }

@@ -1,14 +1,14 @@
 // Dialog that creates a join token for a new server.
 import { useState } from 'preact/hooks';
-import { CopyButton, Dialog, Field } from '../components/controls';
+import { CopyButton, Dialog } from '../components/controls';
+import { Check, TextField, useFields } from '../components/form';
 import type { InvitationRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import type { Action } from '../state/actions';
 
 export function Invite({ onClose }: { onClose: () => void }) {
   const [token, setToken] = useState<string>();
-  const [hours, setHours] = useState(24);
-  const [learner, setLearner] = useState(false);
+  const [{ hours, learner }, bind] = useFields({ hours: '24', learner: false });
   if (token !== undefined) {
     const command = `rewinddb serve --join ${token}`;
     return (
@@ -31,27 +31,15 @@ export function Invite({ onClose }: { onClose: () => void }) {
   }
   const invite: Action = async writer => {
     const response = await writer.write<{ changes: { new_val: Required<InvitationRow> }[] }>(
-      system('invitations').insert({ hours, learner }, { returnChanges: true }),
+      system('invitations').insert({ hours: Number(hours), learner }, { returnChanges: true }),
     );
     setToken(response.changes[0]!.new_val.token);
     return false;
   };
   return (
     <Dialog title="Invite a server" action="Invite" onClose={onClose} onAction={invite}>
-      <Field label="Validity in hours">
-        <input
-          type="number"
-          min={1}
-          max={720}
-          required
-          value={hours}
-          onInput={event => setHours(Number(event.currentTarget.value))}
-        />
-      </Field>
-      <label class="check">
-        <input type="checkbox" checked={learner} onChange={event => setLearner(event.currentTarget.checked)} />
-        Join as a learner, which replicates the data but does not vote
-      </label>
+      <TextField label="Validity in hours" type="number" min={1} max={720} required {...bind('hours')} />
+      <Check {...bind('learner')}>Join as a learner, which replicates the data but does not vote</Check>
     </Dialog>
   );
 }

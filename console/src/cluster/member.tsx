@@ -1,14 +1,17 @@
 // The status and actions of one cluster member.
 import { bytes, formatTime, msOf, plural } from '../format';
 import { Pill } from '../components/controls';
-import { Unreachable } from '../reql/connection';
+import { Message } from '../components/message';
+import { Unreachable } from '../reql/http';
 import type { MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import type { Action } from '../state/actions';
 
-/** Describes what is wrong with a member, such as "s3: unreachable since 12:00:05". */
-export const describeHealth = ({ name, health, last_heard: heard }: MemberRow): string =>
-  `${name}: ${health}${heard ? ` since ${formatTime(msOf(heard), true)}` : ''}`;
+/** Such as "unreachable since 12:00:05 (Connection refused)". */
+const healthOf = ({ health, last_heard: heard, link_error: cause }: MemberRow): string =>
+  `${health}${heard ? ` since ${formatTime(msOf(heard), true)}` : ''}${cause && health === 'unreachable' ? ` (${cause})` : ''}`;
+
+export const describeHealth = (member: MemberRow): string => `${member.name}: ${healthOf(member)}`;
 
 /** Words the server's conclusion about the quorum. */
 export function describeQuorum(members: MemberRow[]): { text: string; more: string; isBad: boolean } {
@@ -65,7 +68,7 @@ function StorageFacts({ member: { storage, health }, isAlone }: { member: Member
         <>
           <dt>{health === 'damaged' ? 'Damage' : 'Repaired damage'}</dt>
           <dd class={health === 'damaged' ? 'bad' : ''} style={{ overflowWrap: 'anywhere' }}>
-            {storage.finding.file}: {storage.finding.message} ({when(storage.finding.time)})
+            <Message text={`${storage.finding.file}: ${storage.finding.message} (${when(storage.finding.time)})`} />
           </dd>
         </>
       )}
@@ -102,10 +105,7 @@ export function Card({
       </header>
       <dl class="facts">
         <dt>Health</dt>
-        <dd class={isHealthy ? '' : 'bad'}>
-          {member.health}
-          {member.last_heard && ` since ${formatTime(msOf(member.last_heard), true)}`}
-        </dd>
+        <dd class={isHealthy ? '' : 'bad'}>{healthOf(member)}</dd>
         <dt>Address</dt>
         <dd>{member.address}</dd>
         <dt>Data</dt>
@@ -193,7 +193,7 @@ export function Card({
                 action: 'Remove',
                 isDestructive: true,
                 change: writer =>
-                  writer.write(row.delete()).then(
+                  writer.write(row.delete(), { isLast: onRemoved !== undefined }).then(
                     () => onRemoved?.(true),
                     (error: Error) => {
                       if (!onRemoved || !(error instanceof Unreachable)) throw error;

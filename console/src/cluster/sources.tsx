@@ -3,7 +3,9 @@ import { useState } from 'preact/hooks';
 import { ActionButton } from '../components/action';
 import { ErrorMessage, Message } from '../components/message';
 import { count, plural, seconds } from '../format';
-import { Dialog, Field, Meter, Pill } from '../components/controls';
+import { Confirm, Dialog, Meter, Pill } from '../components/controls';
+import { TextField, useFields } from '../components/form';
+import { listOf } from '../state/selectors';
 import { Icon } from '../components/icons';
 import type { SourceDocument, SourceStatus, TableStatus } from '../reql/rows';
 import { system } from '../reql/terms';
@@ -73,11 +75,9 @@ function Tables({ tables }: { tables: TableStatus[] }) {
 }
 
 function ReplicateDialog({ onClose }: { onClose: () => void }) {
-  const [url, setUrl] = useState('');
-  const [file, setFile] = useState('');
-  const [only, setOnly] = useState('');
+  const [{ url, file, only }, bind] = useFields({ url: '', file: '', only: '' });
   const start: Action = async writer => {
-    const names = only.split(/[\s,]+/).filter(Boolean);
+    const names = listOf(only);
     await writer.write(
       system('sources').insert({
         url: url.includes('://') ? url : `rethinkdb://${url}`,
@@ -87,30 +87,30 @@ function ReplicateDialog({ onClose }: { onClose: () => void }) {
     );
   };
   return (
-    <Dialog title="Replicate a RethinkDB" action="Replicate" isReady={url !== ''} onClose={onClose} onAction={start}>
+    <Dialog title="Replicate a RethinkDB" action="Replicate" onClose={onClose} onAction={start}>
       <p>
         This server copies the source's tables and keeps them in sync. Nothing is written to the source, and the copies
         are read-only.
       </p>
-      <Field label="Address" hint="Separate the servers of a cluster with commas.">
-        <input
-          autoFocus
-          required
-          spellcheck={false}
-          placeholder="admin@db1:28015,db2:28015"
-          value={url}
-          onInput={event => setUrl(event.currentTarget.value)}
-        />
-      </Field>
-      <Field label="Password file" hint="A path on this server. Leave empty if there is no password.">
-        <input spellcheck={false} value={file} onInput={event => setFile(event.currentTarget.value)} />
-      </Field>
-      <Field
+      <TextField
+        label="Address"
+        hint="Separate the servers of a cluster with commas."
+        autoFocus
+        required
+        placeholder="admin@db1:28015,db2:28015"
+        {...bind('url')}
+      />
+      <TextField
+        label="Password file"
+        hint="A path on this server. Leave empty if there is no password."
+        {...bind('file')}
+      />
+      <TextField
         label="Only these databases and tables"
         hint="For example: shop users.accounts. Leave empty to replicate everything."
-      >
-        <input spellcheck={false} value={only} onInput={event => setOnly(event.currentTarget.value)} />
-      </Field>
+        problem={only && !listOf(only).length ? 'Name a database or a table, or clear this field.' : undefined}
+        {...bind('only')}
+      />
     </Dialog>
   );
 }
@@ -122,7 +122,7 @@ export function Sources() {
     5,
   );
   const [isAdding, setAdding] = useState(false);
-  const [target, setTarget] = useState<Source>();
+
   const compare =
     (source: Source): Action =>
     async writer => {
@@ -161,9 +161,14 @@ export function Sources() {
                 <ActionButton disabled={source.state !== 'following'} action={compare(source)}>
                   Compare all rows
                 </ActionButton>
-                <button class="button plain danger" onClick={() => setTarget(source)}>
-                  Stop replication
-                </button>
+                <Confirm
+                  button="Stop replication"
+                  title="Stop replication?"
+                  action="Stop"
+                  onAction={writer => writer.write(system('sources').get(source.id).delete())}
+                >
+                  <p>The replicated tables are kept and become writable.</p>
+                </Confirm>
               </>
             )}
           </div>
@@ -177,17 +182,6 @@ export function Sources() {
         </div>
       ))}
       {isAdding && <ReplicateDialog onClose={() => setAdding(false)} />}
-      {target && (
-        <Dialog
-          title="Stop replication?"
-          isDestructive
-          action="Stop"
-          onClose={() => setTarget(undefined)}
-          onAction={writer => writer.write(system('sources').get(target.id).delete())}
-        >
-          <p>The replicated tables are kept and become writable.</p>
-        </Dialog>
-      )}
     </section>
   );
 }

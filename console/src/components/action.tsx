@@ -1,6 +1,7 @@
 // The button of an action. `Dialog` has one of its own for its form.
 import type { ComponentChildren } from 'preact';
 import { type Action, useAction } from '../state/actions';
+import { checkForm } from './form';
 
 interface Props {
   action: Action;
@@ -20,7 +21,7 @@ export function ActionButton({ action, children, class: classes = 'button', labe
       class={classes}
       aria-label={label}
       aria-disabled={isBusy}
-      onClick={() => void run(action)}
+      onClick={event => checkForm(event.currentTarget) && void run(action)}
       {...more}
     >
       {children}

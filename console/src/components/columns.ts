@@ -1,10 +1,10 @@
-// Derives the columns of a grid from a sample of its rows. A field that holds objects can be expanded into its own fields.
+// Derives the columns of a grid from its rows. A field that holds objects can be expanded into its own fields.
 import { formatLine } from '../format';
 import { isRow } from '../state/documents';
 
-export const SAMPLED = 100,
-  PADDING = 26;
-const MAX_COLUMNS = 60,
+export const PADDING = 26;
+const SAMPLED = 100, // values that determine a column's width and position
+  MAX_COLUMNS = 60,
   LETTER_PX = 9,
   BUTTON_LETTERS = 3;
 const MAX_LETTERS = { field: 36, key: 120, crowdedKey: 24, crowdedUuid: 10 };
@@ -33,6 +33,21 @@ export const cellOf = (row: unknown, path: string[]): unknown =>
     isRow(row) ? row : { value: row },
   );
 
+function sampleOf(rows: unknown[], path: string[]): unknown[] {
+  const cells: unknown[] = [];
+  for (let at = 0; at < rows.length && cells.length < SAMPLED; at += 1) {
+    const cell = cellOf(rows[at], path);
+    if (cell !== undefined) cells.push(cell);
+  }
+  return cells;
+}
+
+function namesOf(rows: unknown[]): string[] {
+  const names = new Set<string>();
+  for (const row of rows) for (const name of isRow(row) ? Object.keys(row) : ['value']) names.add(name);
+  return [...names];
+}
+
 /** The two sides of a join and the reduction of a group start expanded. */
 function expandedAtFirst(names: string[]): string[] {
   if (names.includes('left') && names.every(name => name === 'left' || name === 'right')) return names;
@@ -54,28 +69,35 @@ function bulkOf(cells: unknown[]): number {
 /**
  * Puts the primary key first, and then short values, so that most fields are visible without scrolling.
  * earlier: columns that keep their order. expanded: the user's choices, by column ID.
+ * Also returns the fields for which there is no room.
  */
-export function columnsOf(rows: unknown[], key: string, earlier: Column[], expanded: Map<string, boolean>): Column[] {
-  const sample = rows.slice(0, SAMPLED);
-  const sampled = [...new Set(sample.flatMap(row => (isRow(row) ? Object.keys(row) : ['value'])))];
+export function columnsOf(
+  rows: unknown[],
+  key: string,
+  earlier: Column[],
+  expanded: Map<string, boolean>,
+): { columns: Column[]; omitted: string[] } {
+  const sampled = namesOf(rows),
+    omitted: string[] = [];
   if (!expandedAtFirst(sampled).length) {
-    const bulk = new Map(
-      sampled.slice(0, MAX_COLUMNS).map(name => [name, bulkOf(sample.map(row => cellOf(row, [name])))]),
-    );
+    const bulk = new Map(sampled.slice(0, MAX_COLUMNS).map(name => [name, bulkOf(sampleOf(rows, [name]))]));
     sampled.sort((a, b) => (bulk.get(a) ?? 4) - (bulk.get(b) ?? 4));
   }
   const names = new Set([...earlier.map(column => column.path[0]!), ...sampled]);
   const defaults = expandedAtFirst([...names]);
-  const keyFirst = (found: Iterable<string>): string[] =>
-    [...found].sort((a, b) => Number(b === key) - Number(a === key));
+  function fitting(parent: string[], found: Iterable<string>): string[] {
+    const keyFirst = [...found].sort((a, b) => Number(b === key) - Number(a === key));
+    for (const name of keyFirst.slice(MAX_COLUMNS)) omitted.push([...parent, name].join('.'));
+    return keyFirst.slice(0, MAX_COLUMNS);
+  }
 
   function columnsAt(path: string[], parent?: string[]): Column[] {
     const id = idOf(path),
       name = path.join('.');
-    const cells = sample.map(row => cellOf(row, path)).filter(cell => cell !== undefined);
-    const inner = keyFirst(new Set(cells.filter(isRow).flatMap(cell => Object.keys(cell)))).slice(0, MAX_COLUMNS);
-    const isExpanded = inner.length > 0 && (expanded.get(id) ?? (path.length === 1 && defaults.includes(name)));
-    const canExpand = inner.length > 0 && !isExpanded;
+    const cells = sampleOf(rows, path);
+    const hasFields = cells.some(cell => isRow(cell) && Object.keys(cell).length > 0);
+    const isExpanded = hasFields && (expanded.get(id) ?? (path.length === 1 && defaults.includes(name)));
+    const canExpand = hasFields && !isExpanded;
     const header = name.length + 3 + BUTTON_LETTERS * (Number(canExpand) + Number(parent !== undefined));
     const widest = Math.max(4, ...cells.map(cell => formatLine(cell).length * 1.06));
     const values = cells.filter(cell => cell !== null);
@@ -86,13 +108,14 @@ export function columnsOf(rows: unknown[], key: string, earlier: Column[], expan
       isUuid: values.length > 0 && values.every(cell => typeof cell === 'string' && UUID.test(cell)),
     };
     if (!isExpanded) return [own];
-    const parts = inner.flatMap((field, position) => columnsAt([...path, field], position ? undefined : path));
-    return values.every(isRow) ? parts : [own, ...parts];
+    const all = rows.map(row => cellOf(row, path) ?? null).filter(cell => cell !== null);
+    const parts = fitting(path, namesOf(all.filter(isRow))).flatMap((field, position) =>
+      columnsAt([...path, field], position ? undefined : path),
+    );
+    return all.every(isRow) ? parts : [own, ...parts];
   }
 
-  return keyFirst(names)
-    .slice(0, MAX_COLUMNS)
-    .flatMap(name => columnsAt([name]));
+  return { columns: fitting([], names).flatMap(name => columnsAt([name])), omitted };
 }
 
 /** Shortens the columns of keys and UUIDs, as far as is needed for all columns to fit. */

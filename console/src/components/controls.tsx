@@ -1,11 +1,13 @@
-// Basic components: dialogs, form fields and labels.
+// Basic components: dialogs and labels.
 import type { ComponentChildren } from 'preact';
 import { useRef, useState } from 'preact/hooks';
+import { isReachable } from '../reql/http';
 import { type Action, useAction } from '../state/actions';
 import { notify, notifyError } from '../state/toasts';
 import { useUnsaved } from '../state/unsaved';
 import { Icon } from './icons';
-import { ErrorMessage, Message } from './message';
+import { checkForm } from './form';
+import { ErrorMessage } from './message';
 import { Toasts, useModal } from './toasts';
 
 export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
@@ -98,7 +100,7 @@ export function Dialog({
   };
   const act = async (event: Event): Promise<void> => {
     event.preventDefault();
-    if (onAction === undefined || isBusy || !isReady) return;
+    if (onAction === undefined || isBusy || !isReady || !checkForm(event.currentTarget as Element)) return;
     setError(undefined);
     if (await run(onAction)) onClose();
   };
@@ -110,10 +112,15 @@ export function Dialog({
       onKeyDown={escape}
       aria-label={title}
     >
-      <form onSubmit={act} onInput={onEdit} onPaste={onEdit}>
+      <form data-form noValidate onSubmit={act} onInput={onEdit} onPaste={onEdit}>
         <h1>{title}</h1>
         {children}
         <ErrorMessage error={error} />
+        {isBusy && !isReachable.value && (
+          <p class="bad" role="status">
+            The server is not responding. Still trying …
+          </p>
+        )}
         {leave ? (
           <DiscardPrompt
             onStay={() => setLeave(undefined)}
@@ -141,51 +148,26 @@ export function Dialog({
   );
 }
 
-export function Field({
-  label,
-  hint,
-  problem,
-  children,
-}: {
-  label: string;
-  hint?: ComponentChildren;
-  /** A validation error. */
-  problem?: string | undefined;
-  children: ComponentChildren;
-}) {
-  return (
-    <label class="field">
-      <span>{label}</span>
-      {children}
-      {problem && (
-        <small class="bad" role="alert">
-          <Message text={problem} />
-        </small>
-      )}
-      {hint && <small>{hint}</small>}
-    </label>
-  );
+interface ConfirmProps extends Pick<DialogProps, 'title' | 'children'> {
+  /** The content of the button that opens the dialog. By default, it is `action`. */
+  button?: ComponentChildren;
+  label?: string;
+  name?: string;
+  class?: string;
+  action: string;
+  onAction: Action;
 }
 
-export function Choice<T extends string>({
-  label,
-  options,
-  value,
-  onChange,
-}: {
-  label: string;
-  options: readonly (readonly [T, string])[];
-  value: T;
-  onChange: (value: T) => void;
-}) {
+/** The button of an action that deletes something, which asks first. */
+export function Confirm({ button, label, name, class: classes = 'button plain danger', ...dialog }: ConfirmProps) {
+  const [isOpen, setOpen] = useState(false);
   return (
-    <div class="segment" role="group" aria-label={label}>
-      {options.map(([name, text]) => (
-        <button key={name} type="button" aria-pressed={name === value} onClick={() => onChange(name)}>
-          {text}
-        </button>
-      ))}
-    </div>
+    <>
+      <button type="button" class={classes} name={name} aria-label={label} onClick={() => setOpen(true)}>
+        {button ?? dialog.action}
+      </button>
+      {isOpen && <Dialog {...dialog} isDestructive onClose={() => setOpen(false)} />}
+    </>
   );
 }
 

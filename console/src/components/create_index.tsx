@@ -2,6 +2,7 @@
 import type { IndexAdvice } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
 import type { Action } from '../state/actions';
+import { may } from '../state/permissions';
 import { notify } from '../state/toasts';
 import { ActionButton } from './action';
 
@@ -27,5 +28,5 @@ export function CreateIndex({ advice }: { advice: Advice }) {
     await writer.write(r.db(db).table(table).indexCreate(index, keyOf));
     notify(`Building the index ${index} of ${db}.${table}.`);
   };
-  return <ActionButton action={create}>Create the index</ActionButton>;
+  return may('config', db, table) ? <ActionButton action={create}>Create the index</ActionButton> : null;
 }

@@ -2,8 +2,7 @@
 import type { ComponentChildren } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { count, decodePseudoType, formatCompared, plural } from '../format';
-import { isRow } from '../state/documents';
-import { cellOf } from './columns';
+import { type FieldChange, fieldChanges } from '../state/documents';
 
 const STEP = 100;
 
@@ -125,20 +124,6 @@ export function Tree({ value }: { value: unknown }) {
     >
       <Entries value={shown} areOpen={sizeOf(shown) < 40} />
     </ul>
-  );
-}
-
-export interface FieldChange {
-  path: string[];
-  old: unknown;
-  new: unknown;
-}
-
-/** The fields in which two documents differ. Nested objects are compared field by field. */
-export function fieldChanges(old: unknown, now: unknown, path: string[] = []): FieldChange[] {
-  if (!isRow(old) || !isRow(now)) return JSON.stringify(old) === JSON.stringify(now) ? [] : [{ path, old, new: now }];
-  return [...new Set([...Object.keys(old), ...Object.keys(now)])].flatMap(name =>
-    fieldChanges(cellOf(old, [name]), cellOf(now, [name]), [...path, name]),
   );
 }
 

@@ -1,6 +1,7 @@
 // Edits a document as text, with buttons that insert a date or a file.
 import { useLayoutEffect, useRef } from 'preact/hooks';
 import { base64Of, bytes, isoOf, localOffset } from '../format';
+import { forgetAttachments, formatBinary } from '../state/document_text';
 import { notify, notifyError } from '../state/toasts';
 import { JsonArea } from './json_area';
 
@@ -10,6 +11,7 @@ export function DocumentEditor({ text, onChange }: { text: string; onChange: (te
   const field = useRef<HTMLTextAreaElement>(null);
   const picker = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => field.current!.focus(), []); // browsers ignore `autofocus` within a dialog that is already open
+  useLayoutEffect(() => forgetAttachments, []);
   const insert = (value: string): void => {
     const area = field.current!;
     area.setRangeText(value, area.selectionStart, area.selectionEnd, 'end');
@@ -24,7 +26,7 @@ export function DocumentEditor({ text, onChange }: { text: string; onChange: (te
     const file = input.files?.[0];
     input.value = '';
     if (file && file.size > MAX_FILE_BYTES) notify(`The editor accepts files of up to ${bytes(MAX_FILE_BYTES)}.`);
-    else if (file) file.arrayBuffer().then(data => insert(`Binary("${base64Of(new Uint8Array(data))}")`), notifyError);
+    else if (file) file.arrayBuffer().then(data => insert(formatBinary(base64Of(new Uint8Array(data)))), notifyError);
   };
   return (
     <>

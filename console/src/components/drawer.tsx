@@ -1,15 +1,15 @@
 // The side panel of one document: its contents, an editor, and its versions.
 import { useRef, useState } from 'preact/hooks';
-import { formatTime } from '../format';
+import { formatTime, plural } from '../format';
 import type { DocumentHistory } from '../reql/rows';
 import { type Action, useAction } from '../state/actions';
 import { ON_REQUEST, useQuery } from '../state/query';
-import { ConcurrentChange, type DocumentRef, type Row, isRow, replaceIfUnchanged, termOf } from '../state/documents';
+import { ConcurrentChange, type DocumentRef, type Row, isRow, saveDocument, termOf } from '../state/documents';
 import { formatDocument } from '../state/document_text';
 import { parseEdited } from '../state/syntax_error';
 import { useFeed } from '../state/feed';
 import { viewedTime } from '../state/route';
-import { usePermissions } from '../state/permissions';
+import { may } from '../state/permissions';
 import { fetchViewed, isPermissionError } from '../state/session';
 import { notify } from '../state/toasts';
 import { useUnsaved } from '../state/unsaved';
@@ -26,10 +26,45 @@ import { RestoreVersionDialog, RevertDialog, type Version, Versions, type Revert
 
 const FIRST_VERSIONS = 25;
 const MAX_VERSIONS = 100_000;
+/** After this many changes, the list of versions stands still, so that one of a busy document can be clicked. */
+const FOLLOWED_CHANGES = 3;
+
+/** A document's versions. Loading them again adds the newer ones, and drops none that is listed. */
+function useVersions({ db, table, key }: DocumentRef) {
+  const now = useRef({ limit: FIRST_VERSIONS, isLocal: true, changes: 0 }).current; // opening does not search the vaults
+  const [unlisted, setUnlisted] = useState(0);
+  const isAllowed = may('history', db, table);
+  const past = useQuery(
+    async signal => {
+      const options = { limit: Math.min(now.limit, MAX_VERSIONS), local: now.isLocal };
+      setUnlisted(0);
+      return isAllowed ? search<DocumentHistory>('history', [db, table, key, options], signal) : undefined;
+    },
+    [db, table, key, isAllowed],
+    ON_REQUEST,
+  );
+  const noteChanges = (changes: number): void => {
+    now.limit += changes;
+    now.changes += changes;
+    if (now.changes <= FOLLOWED_CHANGES) past.reload();
+    else setUnlisted(old => old + changes);
+  };
+  const showNewer = (): void => {
+    now.changes = 0;
+    past.reload();
+  };
+  const showOlder = (): void => {
+    Object.assign(now, { limit: 4 * now.limit, isLocal: false });
+    past.reload();
+  };
+  const hasOlder = Boolean(past.value?.more) && now.limit < MAX_VERSIONS;
+  return { ...past, isAllowed, unlisted, hasOlder, noteChanges, showNewer, showOlder };
+}
 
 /** The edited text, and the document from which the edit started. */
 interface Draft {
   text: string;
+  original: string;
   seen: Row;
 }
 
@@ -40,7 +75,7 @@ function Conflict({ draft, failure, onDiscard }: { draft: Draft; failure: Concur
       <div class="grow stack tight">
         <p>{failure.message}</p>
         {failure.now && <Changes old={draft.seen} now={failure.now} />}
-        <p>Save again to overwrite that change, or discard your edit.</p>
+        <p>Save again to write your values anyway, or discard your edit.</p>
         <button class="button" style={{ alignSelf: 'start' }} onClick={onDiscard}>
           Discard my edit
         </button>
@@ -68,7 +103,7 @@ export function Drawer({
   const [revert, setRevert] = useState<RevertRequest>();
   const [isDeleting, setDeleting] = useState(false);
   const [isErasing, setErasing] = useState(false);
-  const { canWrite } = usePermissions(docRef.db, docRef.table);
+  const canWrite = may('write', docRef.db, docRef.table);
   const [leave, setLeave] = useState<() => void>();
   const {
     value: now,
@@ -76,45 +111,44 @@ export function Drawer({
     reload,
   } = useQuery(signal => fetchViewed<Row | null>(termOf(docRef), {}, signal), [docRef, viewedTime.value]);
   const isPast = viewedTime.value !== null;
-  // The initial value triggers a reload once the feed is open, so no change is missed.
+  const past = useVersions(docRef);
+  // The feed also reports that it has opened, so no change is missed.
   const interruption = useFeed(
-    () => termOf(docRef).changes({ includeInitial: true }),
+    () => termOf(docRef).changes(),
     JSON.stringify(docRef),
     !isPast,
-    reload,
-  );
-  const [limit, setLimit] = useState(FIRST_VERSIONS);
-  // Opening a document does not search the vaults.
-  const historyKey = [docRef.db, docRef.table, docRef.key, { limit, local: limit === FIRST_VERSIONS }];
-  const past = useQuery(
-    signal => search<DocumentHistory>('history', historyKey, signal),
-    [docRef, now, limit],
-    ON_REQUEST,
+    changes => {
+      reload();
+      past.noteChanges(changes.length);
+    },
   );
   useModal(dialog);
   const changed = (): void => {
     setChosen(undefined);
     setDraft(undefined);
     setFailure(undefined);
+    past.showNewer();
     onChanged?.();
   };
   const save: Action = async writer => {
-    const seen = failure instanceof ConcurrentChange ? failure.now : draft!.seen;
+    const conflict = failure instanceof ConcurrentChange ? failure : undefined;
     setFailure(undefined);
     const edited = parseEdited(draft!.text, true);
     if (!isRow(edited)) throw new Error('A document is an object in { }. To delete it, cancel and press Delete.');
-    await replaceIfUnchanged(writer, docRef, seen, edited);
+    const seen = conflict?.now === null ? null : draft!.seen;
+    if (isUnsaved || conflict) await saveDocument(writer, docRef, seen, edited, { overwrites: conflict !== undefined });
     changed();
   };
   const remove: Action = async writer => {
-    const deleted = now!;
-    await replaceIfUnchanged(writer, docRef, deleted, null);
-    notify('The document was deleted.', 'Undo', later =>
-      replaceIfUnchanged(later, docRef, null, deleted).then(onChanged),
-    );
+    const { undo } = await saveDocument(writer, docRef, now!, null);
+    notify('The document was deleted.', 'Undo', later => undo(later).then(changed));
     changed();
   };
-  const isUnsaved = draft !== undefined && draft.text !== formatDocument(draft.seen);
+  const isUnsaved = draft !== undefined && draft.text !== draft.original;
+  const edit = (seen: Row): void => {
+    const text = formatDocument(seen);
+    setDraft({ text, original: text, seen });
+  };
   const stopEditing = (): void => {
     setDraft(undefined);
     setFailure(undefined);
@@ -131,6 +165,12 @@ export function Drawer({
   };
   useUnsaved(isUnsaved, next => leaving(() => setTimeout(next)));
   const shown = chosen ? chosen.row : now;
+  const absence =
+    chosen || isPast
+      ? 'This document did not exist at that time.'
+      : past.value?.versions.length
+        ? 'This document is deleted.'
+        : 'There is no document with this key.';
   return (
     <dialog
       class="drawer"
@@ -170,13 +210,19 @@ export function Drawer({
           ) : shown ? (
             <Tree value={shown} />
           ) : (
-            shown === null && (
-              <p class="muted">This document {chosen || isPast ? 'did not exist at that time' : 'is deleted'}.</p>
-            )
+            shown === null && <p class="muted">{absence}</p>
           )}
         </section>
         <section class="half" aria-label="Versions">
-          <h3>Versions</h3>
+          <div class="row apart">
+            <h3>Versions</h3>
+            {past.unlisted > 0 && (
+              <button class="link" onClick={past.showNewer}>
+                Show {plural(past.unlisted, 'newer version')}
+              </button>
+            )}
+          </div>
+          {!past.isAllowed && <p class="muted">They are shown to users with the history permission.</p>}
           {past.isLoading && !past.value && <p class="muted">Reading earlier versions …</p>}
           <SearchProgress table="history" />
           {isPermissionError(past.error) ? (
@@ -191,17 +237,14 @@ export function Drawer({
           {past.value && (
             <Versions
               versions={past.value.versions as Version[]}
+              isCurrent={past.unlisted === 0}
               chosen={chosen}
               onChoose={version => leaving(() => setChosen(version))}
               onRevert={isPast || !canWrite ? undefined : one => leaving(() => setRevert(one))}
             />
           )}
-          {past.value?.more && limit < MAX_VERSIONS && (
-            <button
-              class="button"
-              disabled={past.isLoading}
-              onClick={() => setLimit(Math.min(4 * limit, MAX_VERSIONS))}
-            >
+          {past.hasOlder && (
+            <button class="button" disabled={past.isLoading} onClick={past.showOlder}>
               Show older versions
             </button>
           )}
@@ -243,7 +286,7 @@ export function Drawer({
                 <button class="button danger" onClick={() => setDeleting(true)}>
                   Delete
                 </button>
-                <button class="button" onClick={() => setDraft({ text: formatDocument(now), seen: now })}>
+                <button class="button" onClick={() => edit(now)}>
                   Edit
                 </button>
               </>

@@ -1,13 +1,14 @@
 // Dialog that erases rows with all their earlier versions, after a preview.
-import { useState } from 'preact/hooks';
+
 import type { ErasureJob } from '../reql/rows';
 import { openBranch } from '../state/branch';
 import { parseDocument } from '../state/document_text';
 import { previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
 import { whereOf } from '../state/selectors';
-import { isAdmin } from '../state/server';
-import { Choice, Dialog, Field } from './controls';
+import { isAdmin } from '../state/session';
+import { Dialog } from './controls';
+import { Check, Choice, Field, TextField, useFields } from './form';
 import { ErasureReport } from './erasure_report';
 import { ErrorMessage } from './message';
 import { Omissions } from './outcomes';
@@ -34,12 +35,14 @@ interface Props {
 }
 
 export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
-  const [text, setText] = useState('');
-  const [copies, setCopies] = useState(true);
-  const [purge, setPurge] = useState(false);
-  const [typed, setTyped] = useState('');
-  const [by, setBy] = useState<'keys' | 'table' | 'database'>('keys');
-  const [where, setWhere] = useState('');
+  const [{ keys: text, copies, purge, confirm, by, where }, bind] = useFields({
+    keys: '',
+    copies: true,
+    purge: false,
+    confirm: '',
+    by: 'keys' as 'keys' | 'table' | 'database',
+    where: '',
+  });
   const scope = by === 'database' ? table.split('.')[0]! : table;
   const keys =
     given ??
@@ -64,7 +67,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
       title={`Erase from ${scope}?`}
       action="Erase"
       isDestructive
-      isReady={preview !== undefined && typed === scope}
+      isReady={preview !== undefined && confirm === scope}
       onClose={onClose}
       onAction={writer =>
         writer.start({ table: 'erasures', title: `Erasure from ${scope}`, row: request }).then(onStarted)
@@ -74,8 +77,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
       {!given && (
         <Choice
           label="Selection"
-          value={by}
-          onChange={setBy}
+          {...bind('by')}
           options={[
             ['keys', 'By key'],
             ['table', 'By field'],
@@ -83,33 +85,30 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
           ]}
         />
       )}
-      {by !== 'keys' && <WhereField label="Rows where" value={where} onChange={setWhere} />}
+      {by !== 'keys' && <WhereField label="Rows where" {...bind('where')} />}
       {!given && by === 'keys' && (
         <Field label="Primary keys" hint={'One per line. 42 is a number, and "42" is a string.'}>
-          <textarea name="keys" autoFocus rows={3} value={text} onInput={event => setText(event.currentTarget.value)} />
+          <textarea
+            name="keys"
+            autoFocus
+            rows={3}
+            value={text}
+            onInput={event => bind('keys').onChange(event.currentTarget.value)}
+          />
         </Field>
       )}
-      <label class="check">
-        <input
-          type="checkbox"
-          name="copies"
-          checked={copies}
-          onChange={event => setCopies(event.currentTarget.checked)}
-        />
+      <Check {...bind('copies')}>
         Also in copies that restores and undos made of {by === 'database' ? 'these tables' : 'this table'}
-      </label>
-      <label class="check">
-        <input
-          type="checkbox"
-          name="purge"
-          checked={purge}
-          onChange={event => {
-            setPurge(event.currentTarget.checked);
-            setTyped('');
-          }}
-        />
+      </Check>
+      <Check
+        {...bind('purge')}
+        onChange={isOn => {
+          bind('purge').onChange(isOn);
+          bind('confirm').onChange('');
+        }}
+      >
         Purge the bytes now, with the history of all tables
-      </label>
+      </Check>
       {hasSelection && (
         <div class="card preview" aria-live="polite">
           <h3>Preview</h3>
@@ -119,9 +118,7 @@ export function EraseDialog({ table, keys: given, onClose, onStarted }: Props) {
           {preview && <Omissions job={preview} />}
         </div>
       )}
-      <Field label={`Type ${scope} to confirm`}>
-        <input name="confirm" autoComplete="off" value={typed} onInput={event => setTyped(event.currentTarget.value)} />
-      </Field>
+      <TextField label={`Type ${scope} to confirm`} {...bind('confirm')} />
     </Dialog>
   );
 }

@@ -42,7 +42,11 @@ export function ErasureReport({ job, keys = [] }: { job: ErasureJob; keys?: unkn
               {one.table}
               {one.is_copy ? ' (a copy)' : one.is_source && ' (a source)'}
             </strong>
-            {one.is_dropped ? 'dropped' : plural(one.rows, 'current row')}
+            {one.is_dropped
+              ? 'dropped'
+              : job.dry_run
+                ? plural(one.rows, 'current row')
+                : `${plural(one.rows, 'row')} erased`}
           </li>
         ))}
       </ul>

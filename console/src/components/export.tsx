@@ -4,9 +4,11 @@ import { useEffect, useRef, useState } from 'preact/hooks';
 import type { FileFormat } from '../files';
 import { bytes, plural } from '../format';
 import type { Term } from '../reql/terms';
+import { distinctBy } from '../state/documents';
 import { batchesOf, viewOptions } from '../state/session';
 import { notify } from '../state/toasts';
-import { Choice, Dialog } from './controls';
+import { Dialog } from './controls';
+import { ChoiceField } from './form';
 import { downloadResult } from './download';
 
 const MAX_JSON_BYTES = 200_000_000; // the browser holds all rows in memory
@@ -14,11 +16,14 @@ const MAX_JSON_BYTES = 200_000_000; // the browser holds all rows in memory
 export function ExportDialog({
   name,
   rows,
+  primaryKey,
   onClose,
   children,
 }: {
   name: string;
   rows: () => Term;
+  /** Set if the query may return a document several times. */
+  primaryKey?: string;
   onClose: () => void;
   children: ComponentChildren;
 }) {
@@ -42,26 +47,22 @@ export function ExportDialog({
     } finally {
       setRead(undefined);
     }
-    downloadResult(name, format, all);
-    notify(`${plural(all.length, 'row')} saved.`);
+    const saved = primaryKey === undefined ? all : distinctBy(primaryKey, all);
+    downloadResult(name, format, saved);
+    notify(`${plural(saved.length, 'row')} saved.`);
   };
   return (
     <Dialog title="Export" action="Download" onClose={onClose} onAction={save}>
       {children}
-      <div class="field">
-        <span>Format</span>
-        <div>
-          <Choice
-            label="Format"
-            value={format}
-            onChange={setFormat}
-            options={[
-              ['csv', 'CSV'],
-              ['json', 'JSON'],
-            ]}
-          />
-        </div>
-      </div>
+      <ChoiceField
+        label="Format"
+        value={format}
+        onChange={setFormat}
+        options={[
+          ['csv', 'CSV'],
+          ['json', 'JSON'],
+        ]}
+      />
       {read !== undefined && (
         <p class="muted" role="status">
           {plural(read, 'row')} so far

@@ -1,12 +1,13 @@
 // A virtualized table: only the visible rows are in the DOM.
 import type { ComponentChildren, RefObject } from 'preact';
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
-import { formatLine } from '../format';
-import { type Column, PADDING, SAMPLED, cellOf, columnsOf, fitColumns, idOf } from './columns';
+import { formatLine, plural } from '../format';
+import { type Column, PADDING, cellOf, columnsOf, fitColumns, idOf } from './columns';
 import { Icon } from './icons';
 
 const LINE = 33,
-  OVERSCAN = 12;
+  OVERSCAN = 12,
+  NAMED_FIELDS = 5;
 
 const widthOf = (columns: Column[]): string =>
   `calc(${columns.reduce((sum, column) => sum + column.letters, 0).toFixed(1)}ch + ${columns.length * PADDING}px)`;
@@ -87,13 +88,13 @@ export function Grid({ label, rows, primaryKey = 'id', onOpen, onEnd, editing, s
   const [viewport, setViewport] = useState({ first: 0, last: 40 });
   const [chosen, setChosen] = useState<Cell>({ row: -1, column: -1 });
   const [writing, setWriting] = useState<Cell & { key: string }>();
-  const isFew = rows.length < SAMPLED;
+
   const before = useRef<Column[]>([]);
   const [expanded, setExpanded] = useState(new Map<string, boolean>());
   const [widthPx, setWidthPx] = useState(0);
-  const natural = useMemo(
+  const { columns: natural, omitted } = useMemo(
     () => columnsOf(rows, primaryKey, (editing ?? sorting) ? before.current : [], expanded),
-    [isFew ? rows : rows[0], isFew, primaryKey, expanded],
+    [rows, primaryKey, expanded],
   );
   const columns = (before.current = fitColumns(natural, primaryKey, widthPx));
   const toggle = (path: string[], isExpanded: boolean) => (
@@ -257,6 +258,12 @@ export function Grid({ label, rows, primaryKey = 'id', onOpen, onEnd, editing, s
           ))}
         </div>
       </div>
+      {omitted.length > 0 && (
+        <p class="muted omitted" role="note">
+          No column for {plural(omitted.length, 'more field')}: {formatLine(omitted.slice(0, NAMED_FIELDS).join(', '))}
+          {omitted.length > NAMED_FIELDS && ' …'}
+        </p>
+      )}
       {editing && <EditButton grid={container} onEdit={edit} />}
     </>
   );

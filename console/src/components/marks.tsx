@@ -6,8 +6,8 @@ import { count, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
 import { type Range } from '../state/activity';
 import { formatTag } from '../state/selectors';
-import { isUndo, undoneQueries } from '../state/undos';
-import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
+import { isUndo, undoOf } from '../state/undos';
+import { urlOf, describeCounts, isErasure, isLoop, labelOf, touchedRows } from '../state/writes';
 import { useRovingFocus } from './roving_focus';
 
 const SPACING_PX = 10, // pixels between two marks
@@ -21,13 +21,13 @@ interface Mark {
   isLeft: boolean;
 }
 
-/** Whether a mark is faded: its query is routine, has been undone, or is itself an undo. */
-const isFaded = ({ query, is_routine: isRoutine }: LargeWriteRow): boolean =>
-  isRoutine || undoneQueries.value.has(query) || isUndo(query);
+/** Whether a mark is faded: its query is routine, has been undone, or is an undo or an erasure. */
+const isFaded = (write: LargeWriteRow): boolean =>
+  write.is_routine || undoOf(write) !== undefined || isUndo(write.query) || isErasure(write);
 
 /** How likely a write is to be an accident, from 0 for the likeliest. An application's ordinary traffic is a loop. */
 function rankOf(write: LargeWriteRow): number {
-  if (undoneQueries.value.has(write.query) && !isUndo(write.query)) return RANK.undone;
+  if (undoOf(write) && !isUndo(write.query)) return RANK.undone;
   if (isLoop(write)) return isFaded(write) ? RANK.routineLoop : RANK.loop;
   return isFaded(write) ? RANK.routine : RANK.single;
 }
@@ -78,7 +78,7 @@ export function Marks({ writes, view, width }: { writes: LargeWriteRow[]; view: 
   return (
     <nav class="marks" aria-label="Queries that changed many rows" ref={container}>
       {layOut(writes, view, width).map(({ write, x, label, isLeft }) => {
-        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${write.queries > 1 ? ` in ${count(write.queries)} queries` : ''}${undoneQueries.value.has(write.query) ? ', undone' : ''}`;
+        const description = `${formatTime(Date.parse(write.time), true)}: ${labelOf(write.user)} ${describeCounts(write)} of ${write.tables.join(', ')}${write.queries > 1 ? ` in ${count(write.queries)} queries` : ''}${undoOf(write) ? ', undone' : ''}`;
         return (
           <a
             key={write.query}

@@ -1,25 +1,53 @@
 // The restore dialog: selection, destination, preview and progress.
-import { useState } from 'preact/hooks';
+
 import { count, formatTime, localIso } from '../format';
 import { previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
 import { loadCatalog, namesIn } from '../state/catalog';
 import type { RestoreJob } from '../reql/rows';
 import { whereOf } from '../state/selectors';
-import { Choice, Dialog, Field } from './controls';
+import { objectParam, query, setObjectParam, setParams } from '../state/route';
+import { Dialog } from './controls';
+import { ChoiceField, NAME, SelectField, TextField, binder } from './form';
 import { Gaps } from './gaps';
 import { ErrorMessage, Notes } from './message';
 import { Omissions, totalEffects } from './outcomes';
 import { WhereField } from './selectors';
 
-/** to: the recovery target. names: "db" or "db.table"; empty means everything. all: the names to choose from; by
- *  default, all that existed at the viewed time. */
-export interface RestoreRequest {
-  to: string;
-  names: string[];
-  all?: string[];
+/** The selection of a restore. It is in the URL, so that it survives a reload. */
+const UNSET = {
+  /** The recovery target. */
+  to: '',
   /** For a target that is no time. */
-  title?: string;
+  title: '',
+  /** "db" or "db.table"; "" is everything. */
+  name: '',
+  /** The name cannot be changed. */
+  isFixed: false,
+  destination: 'beside' as 'beside' | 'replace',
+  suffix: '',
+  where: '',
+};
+type Selection = typeof UNSET;
+const PARAMETER = 'restore';
+
+const timeOf = ({ title, to }: Partial<Selection>): number => (title ? NaN : Date.parse(to!)); // browsers find a date in almost any text
+
+/** Opens the dialog on a page that has `<OpenRestore />`. */
+export const openRestore = (initial: Partial<Selection> & { to: string }): void =>
+  setObjectParam(PARAMETER, UNSET, { ...UNSET, suffix: `_${stamp(timeOf(initial))}`, ...initial });
+
+const onClose = (): void => setParams({ [PARAMETER]: null }, true);
+
+export function OpenRestore() {
+  if (!query.value.has(PARAMETER)) return null;
+  const selection = objectParam(PARAMETER, UNSET);
+  if (selection?.to) return <RestoreDialog selection={selection} />;
+  return (
+    <Dialog title="Restore" onClose={onClose}>
+      <ErrorMessage error={new Error('The selection in this URL is malformed.')} />
+    </Dialog>
+  );
 }
 
 /** A time as a part of a name. It is in the browser's zone, like the dialog's title. */
@@ -32,18 +60,13 @@ const withOwnAdvice = (error: Error): Error =>
     error.message.replace(/Restore it under another name with `as`.*/s, 'Change the suffix, or select “In place”.'),
   );
 
-export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; onClose: () => void }) {
-  const [name, setName] = useState(initial.names[0] ?? '');
-  const { value: all = [] } = useQuery(
-    async signal => initial.all ?? namesIn(await loadCatalog(false, signal)),
-    [initial.to],
-  );
-  const [destination, setDestination] = useState<'beside' | 'replace'>('beside');
-  const ms = initial.title ? NaN : Date.parse(initial.to); // browsers find a date in almost any text
-  const [suffix, setSuffix] = useState(`_${stamp(ms)}`);
-  const [where, setWhere] = useState('');
+function RestoreDialog({ selection }: { selection: Selection }) {
+  const { to, name, isFixed, destination, suffix, where } = selection;
+  const bind = binder(selection, changes => setObjectParam(PARAMETER, UNSET, { ...selection, ...changes }));
+  const { value: all = [] } = useQuery(async signal => (isFixed ? [] : namesIn(await loadCatalog(to, signal))), [to]);
+  const ms = timeOf(selection);
   const request = {
-    to: initial.to,
+    to,
     ...(name ? { [name.includes('.') ? 'tables' : 'databases']: [name] } : {}),
     ...(destination === 'replace'
       ? { replace: true, ...whereOf(where) }
@@ -55,7 +78,7 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
     ON_REQUEST,
   );
   const plan = isLoading || error ? undefined : value;
-  const title = initial.title ?? `Restore to ${formatTime(ms, true)}`;
+  const title = selection.title || `Restore to ${formatTime(ms, true)}`;
   const sums = plan && totalEffects(plan);
   return (
     <Dialog
@@ -69,44 +92,36 @@ export function RestoreDialog({ initial, onClose }: { initial: RestoreRequest; o
         writer.start({
           table: 'restores',
           title,
-          row: { ...request, to: Number.isNaN(ms) ? initial.to : `index:${plan!.log_index}` },
+          row: { ...request, to: Number.isNaN(ms) ? to : `index:${plan!.log_index}` },
         })
       }
     >
-      <Field label="Source">
-        <select value={name} onChange={event => setName(event.currentTarget.value)}>
-          {!initial.all && <option value="">Everything</option>}
-          {all.map(one => (
-            <option key={one} value={one}>
-              {one}
-            </option>
-          ))}
-        </select>
-      </Field>
-      <div class="field">
-        <span>Destination</span>
-        <Choice
-          label="Destination"
-          value={destination}
-          onChange={setDestination}
-          options={[
-            ['beside', 'New tables'],
-            ['replace', 'In place'],
-          ]}
-        />
-      </div>
+      <SelectField label="Source" options={isFixed ? [] : [['', 'Everything'], ...all]} {...bind('name')} />
+      <ChoiceField
+        label="Destination"
+        options={[
+          ['beside', 'New tables'],
+          ['replace', 'In place'],
+        ]}
+        {...bind('destination')}
+      />
       {destination === 'beside' && (
-        <Field label="Name suffix" hint={name ? `${name}${suffix}` : 'Appended to each database name.'}>
-          <input
-            value={suffix}
-            pattern="[A-Za-z0-9_\-]+"
-            required
-            onInput={event => setSuffix(event.currentTarget.value)}
-          />
-        </Field>
+        <TextField
+          label="Name suffix"
+          hint={name ? `${name}${suffix}` : 'Appended to each database name.'}
+          required
+          {...NAME}
+          {...bind('suffix')}
+        />
       )}
-      {destination === 'replace' && !initial.title && (
-        <WhereField label="Only rows where" value={where} onChange={setWhere} />
+      {(where || (destination === 'replace' && !selection.title)) && (
+        <WhereField
+          label="Only rows where"
+          problem={
+            destination === 'beside' ? 'Conditions apply only in place. Clear them to restore new tables.' : undefined
+          }
+          {...bind('where')}
+        />
       )}
       <div class="card" aria-live="polite">
         <h3>Preview</h3>

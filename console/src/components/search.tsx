@@ -1,18 +1,19 @@
 // Ctrl+K: finds a page, task, database, table, index or server by part of its name.
 import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { system } from '../reql/terms';
-import { loadCatalog } from '../state/catalog';
+import { type DatabaseName, loadCatalog } from '../state/catalog';
+import { dialog } from '../state/data_dialog';
 import { useQuery } from '../state/query';
 import { go, viewedTime } from '../state/route';
-import { canOpen } from '../state/permissions';
-import { isAdmin } from '../state/server';
-import { fetchNow } from '../state/session';
+import { canOpen, may } from '../state/permissions';
+import { fetchNow, isAdmin } from '../state/session';
 
 interface Destination {
   name: string;
   kind: string;
   path: string[];
   parameters?: Record<string, string>;
+  onOpen?: () => void;
 }
 
 const PAGES: Destination[] = [
@@ -34,6 +35,7 @@ const PAGES: Destination[] = [
 const TASKS: (Destination & { isForAdmin?: true })[] = [
   { name: 'Undo a query', kind: 'task', path: ['time', 'writes'] },
   { name: 'Query history', kind: 'page', path: ['time', 'writes'] },
+  { name: 'Slow queries', kind: 'page', path: ['queries'], parameters: { order: 'max_sec' } },
   { name: 'Restore to a point in time', kind: 'task', path: ['time'], isForAdmin: true },
   { name: 'Restore a dropped table (undrop)', kind: 'task', path: ['time'], isForAdmin: true },
   {
@@ -47,9 +49,26 @@ const TASKS: (Destination & { isForAdmin?: true })[] = [
 ];
 const MAX_RESULTS = 40;
 
+function tasksIn({ name: db, tables }: DatabaseName): Destination[] {
+  const isNow = viewedTime.value === null;
+  const task = (name: string, ...path: string[]): Destination => ({ name, kind: 'task', path: ['data', db, ...path] });
+  const newTable = { ...task(`New table in ${db}`), onOpen: () => (dialog.value = { kind: 'table', db }) };
+  return [
+    ...(isNow && may('config', db) ? [newTable] : []),
+    ...tables.flatMap(({ name }) => [
+      ...(may('read', db, name) ? [task(`Export ${db}.${name}`, name)] : []),
+      ...(isNow && may('config', db, name) ? ['Schema', 'Row expiry', 'Write hook'] : []).map(setting =>
+        task(`${setting} of ${db}.${name}`, name, 'settings'),
+      ),
+    ]),
+  ];
+}
+
 async function loadDestinations(): Promise<Destination[]> {
-  const databases = await loadCatalog(viewedTime.value === null);
-  const servers = await fetchNow<string[]>(system('server_config')('name').coerceTo('array')).catch(() => []);
+  const databases = await loadCatalog(viewedTime.value);
+  const servers = canOpen('cluster')
+    ? await fetchNow<string[]>(system('server_config')('name').coerceTo('array')).catch(() => [])
+    : [];
   return [
     ...databases.flatMap(({ name: db, tables }) => [
       { name: db, kind: 'database', path: ['data', db] },
@@ -63,6 +82,7 @@ async function loadDestinations(): Promise<Destination[]> {
       ]),
     ]),
     ...servers.map(name => ({ name, kind: 'server', path: ['cluster'] })),
+    ...databases.flatMap(tasksIn),
   ];
 }
 
@@ -94,6 +114,7 @@ export function Search({ onClose }: { onClose: () => void }) {
     if (one) {
       onClose();
       go(one.path, one.parameters);
+      one.onOpen?.();
     }
   };
   const navigate = (event: KeyboardEvent): void => {

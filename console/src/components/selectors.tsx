@@ -1,10 +1,11 @@
 // The tags of a query, the inputs that select one customer or one request, and what their conditions leave out.
+import { useLayoutEffect, useState } from 'preact/hooks';
 import { plural } from '../format';
 import type { RestoreJob } from '../reql/rows';
 import { openBranch } from '../state/branch';
 import { query, setParams } from '../state/route';
-import { formatTag } from '../state/selectors';
-import { Field } from './controls';
+import { formatTag, problemOf } from '../state/selectors';
+import { type Binding, Field, type FieldProps, TextField } from './form';
 
 const SHOWN_ROWS = 20;
 const INPUTS = {
@@ -32,34 +33,34 @@ export function Tags({ of: tags = {} }: { of: Record<string, string> | undefined
   );
 }
 
-/** Edits a parameter of the URL. */
-export const SelectorInput = ({ name }: { name: keyof typeof INPUTS }) => (
-  <input
-    type="search"
-    class="selector"
-    spellcheck={false}
-    autoCapitalize="off"
-    aria-label={INPUTS[name][0]}
-    placeholder={INPUTS[name][1]}
-    value={query.value.get(name) ?? ''}
-    onChange={event => setParams({ [name]: event.currentTarget.value || null })}
-  />
-);
+/** Edits a parameter of the URL, when Enter is pressed or the field is left. */
+export function SelectorInput({ name, label }: { name: keyof typeof INPUTS; label?: string }) {
+  const applied = query.value.get(name) ?? '';
+  const [text, setText] = useState(applied);
+  useLayoutEffect(() => setText(applied), [applied]);
+  return (
+    <Field
+      label={label ?? INPUTS[name][0]}
+      isBare={!label}
+      problem={text.trim() === applied ? problemOf(name, text) : undefined}
+    >
+      <input
+        type="search"
+        class="selector"
+        spellcheck={false}
+        autoCapitalize="off"
+        aria-label={INPUTS[name][0]}
+        placeholder={INPUTS[name][1]}
+        value={text}
+        onInput={event => setText(event.currentTarget.value)}
+        onChange={event => setParams({ [name]: event.currentTarget.value.trim() || null })}
+      />
+    </Field>
+  );
+}
 
-export const WhereField = (props: { label: string; value: string; onChange: (text: string) => void }) => (
-  <Field
-    label={props.label}
-    hint="Such as tenant_id=t7 app.tenants:id=t7. A row must meet one condition for its table."
-  >
-    <input
-      name="where"
-      autoComplete="off"
-      autoCapitalize="off"
-      spellcheck={false}
-      value={props.value}
-      onInput={event => props.onChange(event.currentTarget.value)}
-    />
-  </Field>
+export const WhereField = (props: Binding<string> & FieldProps) => (
+  <TextField {...props} hint="Such as tenant_id=t7 app.tenants:id=t7. A row must meet one condition for its table." />
 );
 
 function RowList({ title, rows, total }: { title: string; rows: string[]; total: number }) {

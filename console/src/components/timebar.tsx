@@ -5,7 +5,7 @@ import { Outdated } from '../state/query';
 import { viewAt, viewedTime, viewedMs, page, path } from '../state/route';
 import { activityError, hasHistory, span } from '../state/activity';
 import { openBranch } from '../state/branch';
-import { isAdmin } from '../state/server';
+import { isAdmin } from '../state/session';
 import { Icon } from './icons';
 import { Strip, iso } from './strip';
 

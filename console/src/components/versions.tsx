@@ -1,18 +1,25 @@
 // The versions of a document with their user and query, and the dialogs that revert or restore one.
 import { useRef, useState } from 'preact/hooks';
+import { Check } from './form';
 import { formatTime } from '../format';
 import type { Action, Writer } from '../state/actions';
 import { openBranch } from '../state/branch';
-import { type DocumentRef, type Row, replaceIfUnchanged, withField } from '../state/documents';
+import {
+  type DocumentRef,
+  type FieldChange,
+  type Row,
+  fieldChanges,
+  saveDocument,
+  withField,
+} from '../state/documents';
 import { previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
 import type { UndoJob, VersionRow } from '../reql/rows';
-import { isAdmin } from '../state/server';
-import { session } from '../state/session';
+import { session, isAdmin } from '../state/session';
 import { notify } from '../state/toasts';
 import { urlOf } from '../state/writes';
 import { Dialog, Pill } from './controls';
-import { Changes, type FieldChange, FieldList, fieldChanges } from './document';
+import { Changes, FieldList } from './document';
 import { Icon } from './icons';
 import { ErrorMessage } from './message';
 import { useRovingFocus } from './roving_focus';
@@ -106,11 +113,14 @@ const idOf = ({ log_index: index, query }: Version): string => `${index} ${query
 /** versions: newest first. onRevert: undefined if the user cannot write. */
 export function Versions({
   versions,
+  isCurrent,
   chosen,
   onChoose,
   onRevert,
 }: {
   versions: Version[];
+  /** The document has no newer ones. */
+  isCurrent: boolean;
   chosen: Version | undefined;
   onChoose: (version: Version | undefined) => void;
   onRevert: ((revert: RevertRequest) => void) | undefined;
@@ -126,7 +136,7 @@ export function Versions({
             key={idOf(version)}
             version={version}
             before={versions.find((older, position) => position > at && older.table_id === version.table_id)}
-            isNewest={at === 0}
+            isNewest={at === 0 && isCurrent}
             isChosen={isChosen}
             onChoose={() => onChoose(isChosen ? undefined : version)}
             onRevert={onRevert}
@@ -137,7 +147,7 @@ export function Versions({
   );
 }
 
-/** Previews and confirms a write to the document.  */
+/** Previews and confirms a write to the document. It sets the listed fields, and no others. */
 function ConfirmWrite({
   title,
   docRef,
@@ -156,8 +166,8 @@ function ConfirmWrite({
   onDone: () => void;
 }) {
   const write: Action = async writer => {
-    const written = await replaceIfUnchanged(writer, docRef, now, next);
-    notify(message, 'Undo', later => replaceIfUnchanged(later, docRef, written, now).then(onDone));
+    const { undo } = await saveDocument(writer, docRef, now, next, { overwrites: true });
+    notify(message, 'Undo', later => undo(later).then(onDone));
     onDone();
   };
   const isAny = JSON.stringify(now) !== JSON.stringify(next);
@@ -280,10 +290,9 @@ function UndoVersion({ version, docRef, onClose, onDone }: DialogProps & { versi
         </>
       )}
       {(overwrites || Boolean(plan?.conflicts.length)) && (
-        <label class="check">
-          <input type="checkbox" checked={overwrites} onChange={event => setOverwrites(event.currentTarget.checked)} />
+        <Check value={overwrites} onChange={setOverwrites}>
           Overwrite conflicts with the old values
-        </label>
+        </Check>
       )}
     </Dialog>
   );

@@ -1,23 +1,15 @@
 // Dialogs that create, rename or drop a database or table.
-import { useState } from 'preact/hooks';
-import { Dialog, Field } from '../components/controls';
+import { Dialog } from '../components/controls';
+import { NAME, TextField, useFields } from '../components/form';
 import { day, plural } from '../format';
-import { r, system } from '../reql/terms';
+import { r } from '../reql/terms';
 import { dialog } from '../state/data_dialog';
 import { go } from '../state/route';
 import type { DatabaseName } from '../state/catalog';
 import { recoveryWindow, serverStatus } from '../state/server';
 import { openBranch } from '../state/branch';
+import { isAdmin } from '../state/session';
 import { notify } from '../state/toasts';
-
-const NAME = {
-  pattern: '[A-Za-z0-9_\\-]+',
-  maxLength: 128,
-  required: true,
-  autocapitalize: 'off',
-  spellcheck: false,
-  title: 'Letters, digits, _ and -',
-} as const;
 
 /** Describes how long the vault with the longest retention can restore the current state. */
 function keptUntil(): string {
@@ -31,30 +23,26 @@ function keptUntil(): string {
 }
 
 export function DataDialog({ databases }: { databases: DatabaseName[] }) {
-  const [name, setName] = useState('');
-  const [key, setKey] = useState('id');
+  const [{ name, key }, bind] = useFields({ name: '', key: 'id' });
   const request = dialog.value;
   const close = (): void => {
     dialog.value = null;
-    setName('');
-    setKey('id');
   };
+  const nameField = { required: true, autoFocus: true, maxLength: 128, ...NAME, ...bind('name') };
   if (request === null) return null;
   if (request.kind === 'database') {
     return (
       <Dialog
         title="New database"
         action="Create"
-        isReady={name !== ''}
+
         onClose={close}
         onAction={async writer => {
           await writer.write(r.dbCreate(name));
           go(['data', name]);
         }}
       >
-        <Field label="Name">
-          <input {...NAME} autoFocus value={name} onInput={event => setName(event.currentTarget.value)} />
-        </Field>
+        <TextField label="Name" {...nameField} />
       </Dialog>
     );
   }
@@ -63,19 +51,20 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
       <Dialog
         title={`New table in ${request.db}`}
         action="Create"
-        isReady={name !== ''}
+
         onClose={close}
         onAction={async writer => {
           await writer.write(r.db(request.db).tableCreate(name, { primaryKey: key }));
           go(['data', request.db, name]);
         }}
       >
-        <Field label="Name">
-          <input {...NAME} autoFocus value={name} onInput={event => setName(event.currentTarget.value)} />
-        </Field>
-        <Field label="Primary key" hint="The field that identifies a document. It cannot be changed later.">
-          <input required value={key} onInput={event => setKey(event.currentTarget.value)} />
-        </Field>
+        <TextField label="Name" {...nameField} />
+        <TextField
+          label="Primary key"
+          hint="The field that identifies a document. It cannot be changed later."
+          required
+          {...bind('key')}
+        />
       </Dialog>
     );
   }
@@ -84,16 +73,14 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
       <Dialog
         title={`Rename ${request.db}`}
         action="Rename"
-        isReady={name !== ''}
+
         onClose={close}
         onAction={async writer => {
-          await writer.write(system('db_config').filter({ name: request.db }).update({ name }));
+          await writer.write(r.db(request.db).config().update({ name }));
           go(['data', name]);
         }}
       >
-        <Field label="New name" hint="Programs that use the old name stop working.">
-          <input {...NAME} autoFocus value={name} onInput={event => setName(event.currentTarget.value)} />
-        </Field>
+        <TextField label="New name" hint="Programs that use the old name stop working." {...nameField} />
       </Dialog>
     );
   }
@@ -116,8 +103,10 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
           request.table === undefined ? r.dbDrop(request.db) : r.db(request.db).tableDrop(request.table),
         );
         go(['data']);
-        notify(`${what} was dropped.`, recoveryWindow.value && tables.length ? 'Undrop' : undefined, later =>
-          later.start({ table: 'restores', title: `Undrop ${what}`, row: { undrop: what } }),
+        notify(
+          `${what} was dropped.`,
+          isAdmin.value && recoveryWindow.value && tables.length ? 'Undrop' : undefined,
+          later => later.start({ table: 'restores', title: `Undrop ${what}`, row: { undrop: what } }),
         );
       }}
     >
@@ -127,6 +116,8 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
         be deleted.{' '}
         {openBranch !== null ? (
           `This affects only the branch ${openBranch}.`
+        ) : !isAdmin.value ? (
+          'Only admin can restore them.'
         ) : recoveryWindow.value ? (
           <>Undrop can restore them {keptUntil()}.</>
         ) : (
@@ -135,15 +126,7 @@ export function DataDialog({ databases }: { databases: DatabaseName[] }) {
           </strong>
         )}
       </p>
-      <Field label={`Type ${request.table ?? request.db} to confirm`}>
-        <input
-          autoFocus
-          autocapitalize="off"
-          spellcheck={false}
-          value={name}
-          onInput={event => setName(event.currentTarget.value)}
-        />
-      </Field>
+      <TextField label={`Type ${request.table ?? request.db} to confirm`} autoFocus {...bind('name')} />
     </Dialog>
   );
 }

@@ -1,8 +1,8 @@
 // The dropped tables that can be restored, as the Data and Time pages list them.
-import { useEffect, useState } from 'preact/hooks';
+import { useEffect } from 'preact/hooks';
 import { ActionButton } from '../components/action';
 import { Icon } from '../components/icons';
-import { RestoreDialog } from '../components/restore';
+import { openRestore } from '../components/restore';
 import { bytes, formatTime, plural } from '../format';
 import type { DropRow } from '../reql/rows';
 import type { Action } from '../state/actions';
@@ -47,23 +47,16 @@ export const describeOlder = (more: number): string =>
 
 /** If the table's name is taken, a dialog asks whether to restore it beside the new table or in its place. */
 export function Undrop({ drop }: { drop: Dropped }) {
-  const [isAsking, setAsking] = useState(false);
   const to = `before-drop:${drop.table}@${drop.log_index}`,
     title = `Undrop ${drop.table}`;
   const undrop: Action = writer =>
-    drop.isTaken ? setAsking(true) : writer.start({ table: 'restores', title, row: { to, table: drop.table } });
+    drop.isTaken
+      ? openRestore({ to, title, name: drop.table, isFixed: true })
+      : writer.start({ table: 'restores', title, row: { to, table: drop.table } });
   return (
-    <>
-      <ActionButton action={undrop}>
-        <Icon name="undo" size={16} />
-        {drop.isTaken ? 'Undrop …' : 'Undrop'}
-      </ActionButton>
-      {isAsking && (
-        <RestoreDialog
-          initial={{ to, title, names: [drop.table], all: [drop.table] }}
-          onClose={() => setAsking(false)}
-        />
-      )}
-    </>
+    <ActionButton action={undrop}>
+      <Icon name="undo" size={16} />
+      {drop.isTaken ? 'Undrop …' : 'Undrop'}
+    </ActionButton>
   );
 }

@@ -7,11 +7,12 @@ import { Menu } from '../components/menu';
 import { useRovingFocus } from '../components/roving_focus';
 import type { QueryState } from '../state/query';
 import { dialog } from '../state/data_dialog';
+import { may } from '../state/permissions';
 import { href, viewedTime, path } from '../state/route';
 import type { DatabaseName } from '../state/catalog';
 import { Undrop, describeDrop, describeOlder, useDropped } from './dropped';
 
-export function Databases({ catalog, canCreate }: { catalog: QueryState<DatabaseName[]>; canCreate: boolean }) {
+export function Databases({ catalog }: { catalog: QueryState<DatabaseName[]> }) {
   const [text, setText] = useState('');
   const container = useRef<HTMLElement>(null);
   useRovingFocus(container);
@@ -24,7 +25,7 @@ export function Databases({ catalog, canCreate }: { catalog: QueryState<Database
     <nav class="tables" ref={container} aria-label="Databases and tables">
       <div class="row apart">
         <h1>Data</h1>
-        {isNow && canCreate && (
+        {isNow && may('config') && (
           <button
             class="button"
             onClick={() => {
@@ -52,7 +53,7 @@ export function Databases({ catalog, canCreate }: { catalog: QueryState<Database
           <section key={one.name}>
             <div class="row apart base">
               <h2 class="truncate">{one.name}</h2>
-              {isNow && one.canConfigure && (
+              {isNow && may('config', one.name) && (
                 <span class="row">
                   <button
                     class="button plain icon"

@@ -1,6 +1,6 @@
 // Suggests an index after a slow table scan. The server analyzes the query, as it does for the slow-query log.
 import { CreateIndex } from '../components/create_index';
-import { send } from '../reql/connection';
+import { send } from '../reql/http';
 import type { IndexSuggestion, ProfileTask } from '../reql/rows';
 import type { Raw } from '../reql/terms';
 import { primaryKeyOf } from '../state/catalog';

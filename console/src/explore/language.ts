@@ -1,4 +1,5 @@
 // Loads the server's table of ReQL terms for the editor.
+import { send } from '../reql/http';
 import { type Raw, type Term, type TermRow, makeR } from '../reql/terms';
 
 export interface Language {
@@ -9,7 +10,7 @@ export interface Language {
 let loaded: Promise<Language> | undefined;
 
 export const language = (): Promise<Language> =>
-  (loaded ??= fetch('./explorer/terms.json')
+  (loaded ??= send('/explorer/terms.json', { isPatient: true })
     .then(response => response.json())
     .then((terms: TermRow[]) => ({ terms, r: makeR(terms) }))
     .catch(error => {

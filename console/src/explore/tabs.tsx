@@ -5,8 +5,10 @@ import { type RefObject } from 'preact';
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Icon } from '../components/icons';
 import { viewAt, viewedTime } from '../state/route';
+import { dismissToast, notify } from '../state/toasts';
 import type { Editor } from './editor';
-import { type Draft, type Tab, isSecret, loadStored, storageKey, store } from './storage';
+import { showRun } from './runs';
+import { type Draft, type StoredState, type Tab, isSecret, loadStored, storageKey, store } from './storage';
 
 const STORE_DELAY_MS = 400,
   MAX_HISTORY = 100;
@@ -27,10 +29,15 @@ export interface Tabs {
 
 const draftOf = ({ text, database, isAtomic, at }: Draft): Draft => ({ text, database, isAtomic, at });
 
+/** It outlives the page, as its runs do. It is mutable, because the editor's callbacks run between renders. */
+let loaded: { key: string; state: StoredState } | undefined;
+
 export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
   const [key] = useState(storageKey); // the session may have ended when the page is left
-  const [state] = useState(() => loadStored(key)); // mutable, because the editor's callbacks run between renders
+  if (loaded?.key !== key) loaded = { key, state: loadStored(key) };
+  const [{ state }] = useState(loaded);
   const [, setVersion] = useState(0);
+  const offers = useRef<number[]>([]).current; // toasts that need this page
   const timer = useRef<ReturnType<typeof setTimeout>>(undefined);
   const step = useRef<{ at: number; draft?: Draft }>({ at: state.past.length });
   const current = (): Tab => state.tabs.find(tab => tab.id === state.chosen) ?? state.tabs[0]!;
@@ -66,6 +73,7 @@ export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
     addEventListener('pagehide', flush);
     return () => {
       removeEventListener('pagehide', flush);
+      offers.forEach(dismissToast);
       flush();
     };
   }, []);
@@ -75,14 +83,23 @@ export function useTabs(editor: RefObject<Editor | undefined>): Tabs {
     touch();
     show();
   };
-  const add = (): void => {
+  const add = (draft?: Draft): void => {
     const { database, isAtomic } = current();
     const id = Math.max(...state.tabs.map(one => one.id)) + 1;
-    state.tabs.push({ id, text: '', database: database ?? undefined, isAtomic, at: viewedTime.value });
+    state.tabs.push({
+      id,
+      text: '',
+      database: database ?? undefined,
+      isAtomic,
+      at: viewedTime.value,
+      ...(draft && draftOf(draft)),
+    });
     choose(state.tabs.at(-1)!);
   };
   const close = (tab: Tab): void => {
     const wasChosen = tab === current();
+    showRun(tab.id, undefined);
+    if (tab.text.trim()) offers.push(notify('The tab was closed.', 'Undo', () => add(tab)));
     state.tabs = state.tabs.filter(one => one !== tab);
     if (wasChosen) choose(state.tabs.at(-1)!);
     else touch();
@@ -130,7 +147,7 @@ export function TabRow({ tabs, chosen, choose, add, close }: Tabs) {
           )}
         </span>
       ))}
-      <button class="button plain icon" aria-label="New query" onClick={add}>
+      <button class="button plain icon" aria-label="New query" onClick={() => add()}>
         <Icon name="plus" size={16} />
       </button>
     </div>

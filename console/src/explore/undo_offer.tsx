@@ -2,7 +2,7 @@
 //
 // Invariant: there is no Undo while something that the run dropped is still gone. The run may have copied those rows,
 // and the undo would delete the only copy.
-import { useState } from 'preact/hooks';
+import type { Signal } from '@preact/signals';
 import { ActionButton } from '../components/action';
 import { ErrorMessage } from '../components/message';
 import { plural } from '../format';
@@ -11,8 +11,7 @@ import type { ChangeRow, WriteRow, WritesReport } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import type { Action } from '../state/actions';
 import { ON_REQUEST, useQuery } from '../state/query';
-import { isAdmin } from '../state/server';
-import { fetchNow, session } from '../state/session';
+import { fetchNow, session, isAdmin } from '../state/session';
 import { urlOf } from '../state/writes';
 import type { Written } from './script/execute';
 
@@ -20,7 +19,7 @@ const MARGIN_S = 5;
 const MAX_CHANGES = 100; // that the server lists for one query
 
 /** The times are the browser's. */
-export type WritingRun = Written & { beganMs: number; endedMs: number };
+export type WritingRun = Written & { beganMs: number; endedMs: number; restored: Signal<ChangeRow[]> };
 
 /** Finds a run's queries in the query history. Its times are relative, since the server has its own clock. */
 async function historyOf({ label, beganMs, endedMs }: WritingRun): Promise<WritesReport> {
@@ -46,7 +45,7 @@ const targetOf = (drop: ChangeRow): string => `before-drop:${drop.name}@${drop.l
 const namesOf = (drops: ChangeRow[]): string => drops.map(one => one.name).join(', ');
 
 export function UndoOffer({ run }: { run: WritingRun }) {
-  const [restored, setRestored] = useState<ChangeRow[]>([]);
+  const restored = run.restored.value;
   const hasRows = run.rows + run.uncounted > 0;
   const hasUnknownDrops = run.drops > 0 && (run.label === null || !isAdmin.value); // only admin's history has drops
   const drops = useQuery(
@@ -65,7 +64,7 @@ export function UndoOffer({ run }: { run: WritingRun }) {
         title: `Undrop ${drop.name}`,
         row: { to: targetOf(drop), [drop.what]: drop.name },
       });
-      setRestored(old => [...old, drop]);
+      run.restored.value = [...run.restored.value, drop];
     };
   const preview = async (): Promise<void> => {
     const { writes, since } = await historyOf(run);

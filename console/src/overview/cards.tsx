@@ -4,7 +4,15 @@ import { restoreSeconds } from '../components/outcomes';
 import { ago, count, plural, msOf, perSecond, seconds, formatTime } from '../format';
 import { Chart } from '../components/chart';
 import { Pill } from '../components/controls';
-import type { ClusterEngine, EventRow, MemberRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '../reql/rows';
+import type {
+  ClusterEngine,
+  EventRow,
+  MemberRow,
+  RateHistoryRow,
+  ServerStatusRow,
+  TableStatsRow,
+  UndoJob,
+} from '../reql/rows';
 import { span } from '../state/activity';
 import { href } from '../state/route';
 
@@ -14,11 +22,12 @@ function outcome(event: EventRow): string {
   const restoreS = restoreSeconds(event);
   if (restoreS !== undefined) return `The recovery took ${seconds(restoreS)}`;
   const what = [...(event.databases ?? []), ...(event.tables ?? [])].join(', ');
-  const parts = [
-    what,
-    event.rows ? plural(event.rows, 'row') : '',
-    event.seconds ? `in ${seconds(event.seconds)}` : '',
-  ].filter(Boolean);
+  // An undo's `rows` are those that it has examined.
+  const { changed = 0, inserted = 0, deleted = 0 } = event as Partial<UndoJob>;
+  const rows = event.event.startsWith('undo') ? changed + inserted + deleted : event.rows;
+  const parts = [what, rows ? plural(rows, 'row') : '', event.seconds ? `in ${seconds(event.seconds)}` : ''].filter(
+    Boolean,
+  );
   return parts.join(' ') || event.message;
 }
 

@@ -1,5 +1,5 @@
 // What the backups cover, and from when a write can be undone.
-import { formatTime, msOf } from '../format';
+import { ago, formatTime, msOf } from '../format';
 import { type Restorable, type Vault, isUnavailable } from '../state/server';
 
 const EVERYTHING = 'everything';
@@ -31,6 +31,12 @@ function describeBackups(vaults: Vault[], wholeMs: number | undefined): string {
   return parts.length ? `Only ${parts.join('; ')}.` : 'Nothing.';
 }
 
+/** What the vaults hold is known from their last listings. */
+function describeAge(vaults: Vault[]): string {
+  const seen = vaults.flatMap(({ inventory }) => (inventory ? msOf(inventory.seen) : []));
+  return seen.length ? `Checked ${ago(Math.min(...seen))}.` : '';
+}
+
 function describeUndo(rows: Restorable[]): string {
   const since = rows.find(row => row.id === EVERYTHING)?.since ?? null;
   if (since === null) return 'No write can be undone.';
@@ -50,7 +56,9 @@ interface CoverageProps {
 export const Coverage = ({ vaults, wholeMs, restorable }: CoverageProps) => (
   <dl class="facts coverage">
     <dt>Backups cover</dt>
-    <dd>{describeBackups(vaults, wholeMs)}</dd>
+    <dd>
+      {describeBackups(vaults, wholeMs)} <span class="muted">{describeAge(vaults)}</span>
+    </dd>
     {restorable.length > 0 && (
       <>
         <dt>Undo</dt>

@@ -7,7 +7,7 @@ import { Message } from '../components/message';
 import type { IssueRow, MemberRow } from '../reql/rows';
 import { system } from '../reql/terms';
 import type { Action } from '../state/actions';
-import { canOpen } from '../state/permissions';
+import { canOpen, may, mayWriteSystem } from '../state/permissions';
 import { href } from '../state/route';
 import { isUnavailable, issues, serverStatus } from '../state/server';
 import { notify } from '../state/toasts';
@@ -35,23 +35,23 @@ const LINKS: [RegExp, string, string][] = [
 function remedyOf({ type, info }: IssueRow): Remedy | undefined {
   const vault = serverStatus.value?.vaults.find(one => one.name === info.vault);
   const vaults = info.vaults ? { vaults: info.vaults } : {};
-  if (NEEDS_BACKUP.has(type) && !(vault && isUnavailable(vault)))
+  if (NEEDS_BACKUP.has(type) && mayWriteSystem('backups') && !(vault && isUnavailable(vault)))
     return {
       text: 'Back up now',
       action: writer => writer.start({ table: 'backups', title: 'Backup', row: vault ? { vaults: [vault.name] } : {} }),
     };
-  if (type === 'backup_verify_failed')
+  if (type === 'backup_verify_failed' && mayWriteSystem('backup_tasks'))
     return {
       text: 'Verify again',
       action: writer =>
         writer.start({ table: 'backup_tasks', title: 'Verification', row: { task: 'verify', ...vaults } }),
     };
-  if (type === 'backup_drill_failed')
+  if (type === 'backup_drill_failed' && mayWriteSystem('backup_tasks'))
     return {
       text: 'Run a drill',
       action: writer => writer.start({ table: 'backup_tasks', title: 'Drill', row: { task: 'drill', ...vaults } }),
     };
-  if (type === 'backup_gap' && vault?.pause)
+  if (type === 'backup_gap' && vault?.pause && mayWriteSystem('vaults'))
     return {
       text: `Resume ${vault.name}`,
       action: async writer => {
@@ -59,10 +59,12 @@ function remedyOf({ type, info }: IssueRow): Remedy | undefined {
         notify(`${vault.name} was resumed.`);
       },
     };
-  if (type === 'expiry_paused') {
+  const tables = (info.tables ?? []) as string[];
+  const [db = '', table = ''] = String(tables[0]).split('.');
+  if (type === 'expiry_paused' && may('config', db, table)) {
     // The dialog there shows how many rows resuming would delete.
-    const tables = info.tables as string[];
-    const link = href(['data', ...tables[0]!.split('.'), 'settings'], { expiry: 'resume' });
+
+    const link = href(['data', db, table, 'settings'], { expiry: 'resume' });
     return { text: tables.length > 1 ? `Resume for ${tables[0]}` : 'Resume', link };
   }
   const [, text, page] = LINKS.find(([types]) => types.test(type)) ?? [];

@@ -2,6 +2,7 @@
 import { ErrorMessage } from '../components/message';
 import { ago, formatTime, msOf, seconds } from '../format';
 import { Icon } from '../components/icons';
+import { mayWriteSystem } from '../state/permissions';
 import { href } from '../state/route';
 import {
   NOT_CURRENT,
@@ -84,10 +85,12 @@ function Headline() {
               : 'With one, the history survives the loss of this disk.'}
           </span>
         </p>
-        <a class="button main" href={href(['backups'])}>
-          <Icon name="plus" size={16} />
-          Add a vault
-        </a>
+        {mayWriteSystem('vaults') && (
+          <a class="button main" href={href(['backups'])}>
+            <Icon name="plus" size={16} />
+            Add a vault
+          </a>
+        )}
       </div>
     );
   }

@@ -1,15 +1,17 @@
 // Vaults, base backups, schedules and drills.
 import { useState } from 'preact/hooks';
 import { ActionButton } from '../components/action';
-import { Dialog, Empty } from '../components/controls';
+import { Empty } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Card, Isolated } from '../components/isolated';
 import { ErrorMessage } from '../components/message';
 import type { BackupJob, TaskJob } from '../reql/rows';
-import { r, system } from '../reql/terms';
+import { type Term, r, system } from '../reql/terms';
 import type { Action } from '../state/actions';
-import { useQuery } from '../state/query';
-import { type Vault, canReadSystem, serverStatus, statusError } from '../state/server';
+import { previewJob } from '../state/jobs';
+import { mayWriteSystem } from '../state/permissions';
+import { ON_REQUEST, invalidate, useQuery } from '../state/query';
+import { serverStatus, statusError } from '../state/server';
 import { fetchNow, isLeaderless } from '../state/session';
 import { Calendar, Drills, StoredBackups, VaultCard } from '../backups/cards';
 import { AddSchedule, AddVault, JOB_LABELS } from '../backups/forms';
@@ -40,7 +42,11 @@ export default function Backups() {
             .orderBy(r.desc('requested'))
             .limit(200)
             .without('images', 'tables_done'),
-          tasks: system('backup_tasks').coerceTo('array').orderBy(r.desc('requested')).limit(200),
+          tasks: system('backup_tasks')
+            .filter((row: Term) => row('task').ne('look').or(row('dry_run').not()))
+            .coerceTo('array')
+            .orderBy(r.desc('requested'))
+            .limit(200),
           schedules: system('backup_schedules').coerceTo('array').orderBy('name'),
         }),
         {},
@@ -50,32 +56,34 @@ export default function Backups() {
     5,
   );
   const [dialog, setDialog] = useState<'vault' | 'schedule'>();
-  const [target, setTarget] = useState<Vault>();
-  if (canReadSystem.value === false)
-    return (
-      <div class="page">
-        <h1>Backups</h1>
-        <Empty title="You do not have permission to view backups">
-          <p>
-            They are shown to users who can read the database <code>rethinkdb</code>.
-          </p>
-        </Empty>
-      </div>
-    );
-  const status = statusError.value ? null : serverStatus.value;
+  const status = serverStatus.value;
   const vaults = status?.vaults ?? [];
+  const [mayBackUp, mayRunTasks, mayAddVault] = [['backups'], ['backup_tasks'], ['vaults', 'backups']].map(tables =>
+    mayWriteSystem(...tables),
+  );
+  // By itself, the server lists a vault only every 15 minutes. A vault that cannot be listed shows why in its card.
+  const isListing = useQuery(
+    async signal => {
+      if (vaults.length && mayRunTasks) await previewJob('backup_tasks', { task: 'look' }, signal).finally(invalidate);
+    },
+    [vaults.length > 0],
+    ON_REQUEST,
+  ).isLoading;
   const drills =
     value?.tasks.filter(one => one.task === 'drill' && one.state !== 'running' && one.state !== 'queued') ?? [];
   return (
     <div class="page">
       <header class="row wrap apart">
         <h1>Backups</h1>
-        {vaults.length > 0 && (
+        {vaults.length > 0 && isListing && <span class="muted grow">Checking the vaults …</span>}
+        {vaults.length > 0 && mayBackUp && (
           <div class="row wrap">
-            <button class="button" onClick={() => setDialog('vault')}>
-              <Icon name="plus" size={16} />
-              Add a vault
-            </button>
+            {mayAddVault && (
+              <button class="button" onClick={() => setDialog('vault')}>
+                <Icon name="plus" size={16} />
+                Add a vault
+              </button>
+            )}
             <ActionButton action={backup('Full backup', { full: true })}>Full backup</ActionButton>
             <ActionButton class="button main" action={backup('Backup')}>
               Back up now
@@ -96,16 +104,18 @@ export default function Backups() {
               A vault is a directory, bucket or remote host that receives every change within a second. With one, you
               can restore any point in time.
             </p>
-            <button class="button main" onClick={() => setDialog('vault')}>
-              Add the first vault
-            </button>
+            {mayAddVault && (
+              <button class="button main" onClick={() => setDialog('vault')}>
+                Add the first vault
+              </button>
+            )}
           </Empty>
         </section>
       )}
       <div class="cards">
         {vaults.map(vault => (
           <Isolated key={vault.id} name={`The vault ${vault.name}`}>
-            <VaultCard vault={vault} onRemove={() => setTarget(vault)} />
+            <VaultCard vault={vault} />
           </Isolated>
         ))}
       </div>
@@ -114,17 +124,23 @@ export default function Backups() {
           <Card title="Base backups" class="c4">
             <Calendar backups={value.backups} />
           </Card>
-          <Card title="Drills" class="c4" action={<ActionButton action={task('drill')}>Run a drill now</ActionButton>}>
+          <Card
+            title="Drills"
+            class="c4"
+            action={mayRunTasks && <ActionButton action={task('drill')}>Run a drill now</ActionButton>}
+          >
             <Drills vaults={vaults} drills={drills} />
           </Card>
           <Card
             title="Schedules"
             class="c4"
             action={
-              <button class="button" onClick={() => setDialog('schedule')}>
-                <Icon name="plus" size={16} />
-                Add
-              </button>
+              mayWriteSystem('backup_schedules') && (
+                <button class="button" onClick={() => setDialog('schedule')}>
+                  <Icon name="plus" size={16} />
+                  Add
+                </button>
+              )
             }
           >
             <Schedules schedules={value.schedules} />
@@ -133,6 +149,7 @@ export default function Backups() {
             title="Stored backups"
             class="c12 scroll"
             action={
+              mayRunTasks &&
               vaults.some(vault => vault.inventory?.images?.at(-1)?.depends_on) && (
                 <ActionButton action={task('consolidate')}>Consolidate</ActionButton>
               )
@@ -147,17 +164,6 @@ export default function Backups() {
       )}
       {dialog === 'vault' && <AddVault isFirst={!vaults.length} onClose={() => setDialog(undefined)} />}
       {dialog === 'schedule' && <AddSchedule onClose={() => setDialog(undefined)} />}
-      {target && (
-        <Dialog
-          title={`Remove the vault ${target.name}?`}
-          isDestructive
-          action="Remove"
-          onClose={() => setTarget(undefined)}
-          onAction={writer => writer.write(system('vaults').get(target.id).delete())}
-        >
-          <p>It will receive no more changes. Its contents stay at {target.url}</p>
-        </Dialog>
-      )}
     </div>
   );
 }

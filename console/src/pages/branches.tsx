@@ -14,7 +14,7 @@ import { system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, path, setParams, query } from '../state/route';
 import { branchUrl } from '../state/branch';
-import { isAdmin } from '../state/server';
+
 import { fetchNow } from '../state/session';
 import { notify } from '../state/toasts';
 
@@ -101,23 +101,12 @@ function OtherMembers({ shown }: { shown: BranchRow[] }) {
 }
 
 export default function Branches() {
-  const isAllowed = isAdmin.value;
   const { value, error } = useQuery(
-    async signal =>
-      isAllowed ? fetchNow<BranchRow[]>(own('branches').orderBy('name').coerceTo('array'), {}, signal) : [],
-    [isAllowed],
+    signal => fetchNow<BranchRow[]>(own('branches').orderBy('name').coerceTo('array'), {}, signal),
+    [],
     POLL_S,
   );
   const [step, setStep] = useState<Step>();
-  if (!isAllowed)
-    return (
-      <div class="page">
-        <h1>Branches</h1>
-        <Empty title="Only admin can use branches">
-          <p>A branch exposes all rows of all tables.</p>
-        </Empty>
-      </div>
-    );
   const [, compared] = path.value;
   if (compared) return <BranchDiff name={compared} names={value?.map(branch => branch.name) ?? []} />;
   const create = (

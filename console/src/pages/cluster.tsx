@@ -9,17 +9,17 @@ import { bytes, count } from '../format';
 import { Dialog, Empty } from '../components/controls';
 import { Icon } from '../components/icons';
 import { Isolated } from '../components/isolated';
-import { send } from '../reql/connection';
+import { send } from '../reql/http';
 import type { MemberRow } from '../reql/rows';
 import { useQuery } from '../state/query';
-import { NOT_CURRENT, isAdmin, isNotCurrent, loadMembers } from '../state/server';
+import { NOT_CURRENT, isNotCurrent, loadMembers } from '../state/server';
 import { session } from '../state/session';
 
 /** This server's log and storage metrics, from /metrics. */
 function Metrics() {
   const { value, error } = useQuery(
-    async () =>
-      (await (await send('/metrics')).text())
+    async signal =>
+      (await (await send('/metrics', { signal })).text())
         .split('\n')
         .filter(line => !line.includes('_timestamp_seconds ')) // the cards show these
         .map(line => /^rewinddb_(log|storage|is_leader|indexes)(\w*) ([\d.e+-]+)$/.exec(line))
@@ -47,13 +47,6 @@ export default function Cluster() {
   const [step, setStep] = useState<Step>();
   const [isInviting, setInviting] = useState(false);
   const [isOpen, setOpen] = useState(false);
-  if (!isAdmin.value)
-    return (
-      <div class="page">
-        <h1>Cluster</h1>
-        <Empty title="Only admin can view the cluster" />
-      </div>
-    );
   if (removal)
     return (
       <div class="page">

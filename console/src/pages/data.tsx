@@ -2,32 +2,26 @@ import { DataDialog } from '../data/dialogs';
 import { Databases } from '../data/tree';
 import { Empty } from '../components/controls';
 import { Icon } from '../components/icons';
+import { OpenRestore } from '../components/restore';
 import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { viewedTime, path } from '../state/route';
 import { loadCatalog } from '../state/catalog';
-import { mayCreateDatabases } from '../state/permissions';
-import { isAdmin } from '../state/server';
-import { isLeaderless } from '../state/session';
+import { may } from '../state/permissions';
+import { isLeaderless, isAdmin } from '../state/session';
 import { TablePage } from './table';
 
 export default function Data() {
   const catalog = useQuery(
-    signal => loadCatalog(viewedTime.value === null, signal),
+    signal => loadCatalog(viewedTime.value, signal),
     [viewedTime.value, isLeaderless.value],
-    // For other users, it takes a query for each table.
-    viewedTime.value === null && isAdmin.value ? 20 : 0,
-  );
-  const known = catalog.value?.[0]?.name;
-  const { value: canCreate = isAdmin.value } = useQuery(
-    async signal => isAdmin.value || (known !== undefined && (await mayCreateDatabases(known, signal))),
-    [known, isAdmin.value],
+    viewedTime.value === null ? 20 : 0,
   );
   const [, db, table] = path.value;
   const found = catalog.value?.find(one => one.name === db)?.tables.find(one => one.name === table);
   return (
     <div class={`page full data ${table ? 'open' : ''}`}>
-      <Databases catalog={catalog} canCreate={canCreate} />
+      <Databases catalog={catalog} />
       <div class="content">
         {isLeaderless.value && (
           <p class="note" role="note">
@@ -49,8 +43,16 @@ export default function Data() {
               <p>Its documents, indexes, live changes and settings are shown here.</p>
             </Empty>
           ) : (
-            <Empty title={viewedTime.value ? 'There were no tables at that time' : 'There are no tables yet'}>
-              {!viewedTime.value && catalog.value[0]?.canConfigure && (
+            <Empty
+              title={
+                !isAdmin.value
+                  ? 'There are no tables that you may use'
+                  : viewedTime.value
+                    ? 'There were no tables at that time'
+                    : 'There are no tables yet'
+              }
+            >
+              {!viewedTime.value && catalog.value[0] && may('config', catalog.value[0].name) && (
                 <button
                   class="button main"
                   onClick={() => {
@@ -65,7 +67,8 @@ export default function Data() {
           ))
         )}
       </div>
-      <DataDialog databases={catalog.value ?? []} />
+      {dialog.value && <DataDialog databases={catalog.value ?? []} />}
+      <OpenRestore />
     </div>
   );
 }

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
 import { type Editor, type CompletionSource, makeEditor } from '../explore/editor';
@@ -9,15 +9,18 @@ import { useAction } from '../state/actions';
 import { openBranch } from '../state/branch';
 import { language } from '../explore/language';
 import { Results, type View } from '../explore/results';
-import { type Running, useRunner } from '../explore/run';
+import type { Running } from '../explore/run';
+import { earlier, runs, showRun, startRun } from '../explore/runs';
+import { SourceError } from '../explore/script/source';
 import type { Tab } from '../explore/storage';
 import { TabRow, useTabs } from '../explore/tabs';
 import { UndoOffer } from '../explore/undo_offer';
 import { ConfirmWrites } from '../explore/writes';
 import { Drawer } from '../components/drawer';
+import { checkForm } from '../components/form';
 import { Icon } from '../components/icons';
 import { iso } from '../components/strip';
-import { TimeInput } from '../components/timefield';
+import { TimeField } from '../components/timefield';
 import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import type { Row } from '../state/documents';
@@ -70,13 +73,15 @@ export default function Explore() {
   const container = useRef<HTMLDivElement>(null);
   const editor = useRef<Editor | undefined>(undefined);
   const tabs = useTabs(editor);
-  const runner = useRunner(tabs.remember);
-  const { result, error, isBusy, isPaused, from, running, stopped } = runner;
-  const [ranIn, setRanIn] = useState<number>();
+  const { latest: run, previous } = runs.value.get(tabs.chosen.id) ?? {};
+  const { error, isBusy, isPaused, running, stopped, question, written, output } = run?.state ?? {};
+  const shown = run?.state.result ? run : previous;
+  const { result, from } = shown?.state ?? {};
+  const [editorError, setEditorError] = useState<Error>();
   const [view, setView] = useState<View>('table');
   const [showsHistory, setShowsHistory] = useState(false);
   const [hasSelection, setHasSelection] = useState(false);
-  const known = useQuery(signal => loadCatalog(viewedTime.value === null, signal), [viewedTime.value]);
+  const known = useQuery(signal => loadCatalog(viewedTime.value, signal), [viewedTime.value]);
   const databases = known.value ?? [];
   const { chosen } = tabs;
   const database = databaseOf(chosen, known.value);
@@ -89,19 +94,26 @@ export default function Explore() {
     !known.isLoading &&
     chosen.database !== 'rethinkdb' &&
     !databases.some(one => one.name === database);
-  const starting = useAction(); // the button turns into Stop, which the second click of a double click must not press
+  const button = useAction(); // it is Run or Stop, and the second click of a double click must not press the other
   const selector = useRef<HTMLSelectElement>(null);
-  const run = (): void => {
+  const start = (): void => {
     if (database === null) return selector.current?.focus();
-    if (!editor.current) return;
+    if (!editor.current || !checkForm(selector.current!)) return;
     const tab = tabs.change({ database, at: viewedTime.value });
-    setRanIn(tab.id);
-    void runner.run(editor.current, { ...tab, database }, view === 'profile');
+    const request = { ...tab, database, selection: editor.current.selection(), isProfiled: view === 'profile' };
+    startRun(tab.id, request, text => tabs.remember({ ...request, text }));
   };
+  useLayoutEffect(() => {
+    const offset = run?.request.selection?.from ?? 0;
+    const isMarked = error instanceof SourceError && editor.current?.text() === run!.request.text;
+    editor.current?.mark(
+      isMarked ? [{ from: offset + error.from, to: offset + error.to, message: error.message }] : [],
+    );
+  }, [error]);
 
   // The editor outlives a render, so its callbacks read the latest values from this ref.
-  const latest = useRef({ databases, database, run, tabs, runner });
-  latest.current = { databases: known.value ?? latest.current.databases, database, run, tabs, runner };
+  const latest = useRef({ databases, database, start, tabs, run });
+  latest.current = { databases: known.value ?? latest.current.databases, database, start, tabs, run };
   const tablesOf = (db: string): TableName[] =>
     latest.current.databases.find((one: DatabaseName) => one.name === db)?.tables ?? [];
   useEffect(() => {
@@ -116,10 +128,10 @@ export default function Explore() {
     language().then(({ terms }) => {
       if (!isActive) return;
       editor.current = makeEditor(container.current!, latest.current.tabs.chosen.text, terms, completions, {
-        run: () => latest.current.run(),
+        run: () => latest.current.start(),
         stop: () => {
-          const { isBusy: isRunning, stop } = latest.current.runner;
-          if (isRunning) stop();
+          const isRunning = latest.current.run?.state.isBusy ?? false;
+          if (isRunning) latest.current.run!.stop();
           return isRunning;
         },
         earlier: () => latest.current.tabs.navigate(-1),
@@ -128,10 +140,10 @@ export default function Explore() {
         selected: setHasSelection,
       });
       editor.current.focus();
-    }, runner.fail);
+    }, setEditorError);
     return () => {
       isActive = false;
-      latest.current.runner.stop();
+
       editor.current?.destroy();
     };
   }, []);
@@ -141,41 +153,38 @@ export default function Explore() {
     const primaryKey =
       tablesOf(db).find(one => one.name === table)?.primaryKey ?? (await primaryKeyOf(db, table).catch(notifyError));
     const key = (row as Row | null)?.[primaryKey ?? ''];
-    if (key !== undefined && latest.current.runner.from === from) openDocument({ db, table, key });
+    if (key !== undefined && latest.current.run === run) openDocument({ db, table, key });
   };
   const at = viewedMs();
   return (
     <div
       class="page full explore"
       onKeyDown={event => {
-        if (event.key === 'Escape' && isBusy && !runner.question) runner.stop();
+        if (event.key === 'Escape' && isBusy && !question) run!.stop();
       }}
     >
       <h1 class="sr-only">Explore</h1>
       <TabRow {...tabs} />
       <div class="editor" ref={container} />
-      <div class="row wrap">
-        {isBusy && !starting.isBusy ? (
-          <button class="button" onClick={runner.stop}>
-            <Icon name="stop" size={16} />
-            Stop<kbd class="wide-only">Esc</kbd>
-          </button>
-        ) : (
-          <button class="button main" aria-disabled={starting.isBusy} onClick={() => void starting.run(run)}>
-            <Icon name="play" size={16} />
-            {hasSelection ? 'Run selection' : 'Run'}
-            <span class="wide-only" style={{ opacity: 0.8, fontWeight: 400 }}>
-              Ctrl Enter
-            </span>
-          </button>
-        )}
-        {runner.earlier.length > 0 && (
+      <div class="row wrap" data-form>
+        <button
+          class={isBusy ? 'button' : 'button main'}
+          aria-disabled={button.isBusy}
+          onClick={() => void button.run(isBusy ? run!.stop : start)}
+        >
+          <Icon name={isBusy ? 'stop' : 'play'} size={16} />
+          {isBusy ? 'Stop' : hasSelection ? 'Run selection' : 'Run'}
+          <span class="wide-only" style={{ opacity: 0.8, fontWeight: 400 }}>
+            {isBusy ? 'Esc' : 'Ctrl Enter'}
+          </span>
+        </button>
+        {earlier.value.length > 0 && (
           <button class="button" aria-expanded={showsHistory} onClick={() => setShowsHistory(!showsHistory)}>
             Earlier
           </button>
         )}
         {result?.isFeed && result.isOpen && (
-          <button class="button" onClick={() => runner.pause(!isPaused)}>
+          <button class="button" onClick={shown!.togglePause}>
             {isPaused ? 'Resume' : 'Pause'}
           </button>
         )}
@@ -203,10 +212,10 @@ export default function Explore() {
           />
           Atomic
         </label>
-        <label class="row" hidden={openBranch !== null}>
-          <span class="muted">as of</span>
-          <TimeInput label="Viewed time" value={at} onChange={ms => viewAt(ms === null ? null : iso(ms))} />
-        </label>
+        <div class="row" hidden={openBranch !== null}>
+          <span class="muted nowrap">as of</span>
+          <TimeField label="Viewed time" isBare value={at} onChange={ms => viewAt(ms === null ? null : iso(ms))} />
+        </div>
         {at === null ? (
           <span class="muted" hidden={openBranch !== null}>
             now
@@ -233,25 +242,24 @@ export default function Explore() {
       )}
       {showsHistory && (
         <History
-          earlier={runner.earlier}
+          earlier={earlier.value}
           onChoose={one => {
-            tabs.recall(one);
-            setRanIn(tabs.chosen.id);
-            runner.showAgain(one);
+            tabs.recall({ ...one.request, text: one.text.trim() });
+            showRun(chosen.id, { latest: one });
             setShowsHistory(false);
           }}
         />
       )}
-      <ErrorMessage error={error} />
-      {runner.question && <ConfirmWrites {...runner.question} />}
-      {runner.written && <UndoOffer key={runner.written.beganMs} run={runner.written} />}
-      {runner.output && (
+      <ErrorMessage error={editorError ?? error} />
+      {question && <ConfirmWrites {...question} />}
+      {written && <UndoOffer key={written.beganMs} run={written} />}
+      {output && (
         <pre class="card output" role="log" aria-label="Output" tabIndex={0}>
-          {runner.output}
+          {output}
         </pre>
       )}
-      {result?.slowQuery && !runner.isStale && <IndexAdvice query={result.slowQuery} />}
-      {!result && !error && !isBusy && !runner.output && (
+      {result?.slowQuery && shown === run && <IndexAdvice query={result.slowQuery} />}
+      {!result && !error && !isBusy && !output && (
         <Hints
           tables={databases.find(one => one.name === database)?.tables.map(one => one.name) ?? []}
           onChoose={text => {
@@ -262,14 +270,15 @@ export default function Explore() {
       )}
       {result && (
         <Results
+          key={chosen.id}
           result={result}
           view={view}
           onView={setView}
-          onMore={runner.more}
-          onAll={runner.all}
-          onStop={runner.stop}
+          onMore={shown!.more}
+          onAll={shown!.all}
+          onStop={shown!.stop}
           onOpen={from && open}
-          isStale={runner.isStale || ranIn !== tabs.chosen.id}
+          isStale={shown !== run}
         />
       )}
       {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} />}

@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks';
-import { Field } from '../components/controls';
+import { Field } from '../components/form';
 import { Icon } from '../components/icons';
 import { ErrorMessage } from '../components/message';
 import { go, page } from '../state/route';

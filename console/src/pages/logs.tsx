@@ -9,7 +9,7 @@ import { ON_REQUEST, useQuery } from '../state/query';
 import { useFeed } from '../state/feed';
 import { query, setParams, viewAt } from '../state/route';
 import { hasHistory } from '../state/activity';
-import { fetchNow, isPermissionError } from '../state/session';
+import { fetchNow } from '../state/session';
 
 const MAX_ENTRIES = 1000;
 const LEVELS = ['error', 'warn', 'notice', 'info', 'debug'];
@@ -45,17 +45,6 @@ export default function Logs() {
       (!server || line.server === server) &&
       line.message.toLowerCase().includes(text.toLowerCase()),
   );
-  if (isPermissionError(error))
-    return (
-      <div class="page">
-        <h1>Logs</h1>
-        <Empty title="You do not have permission to view logs">
-          <p>
-            They are shown to users who can read the database <code>rethinkdb</code>.
-          </p>
-        </Empty>
-      </div>
-    );
   return (
     <div class="page">
       <header class="row wrap">

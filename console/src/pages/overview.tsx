@@ -9,10 +9,28 @@ import type { EventRow, RateHistoryRow, ServerStatusRow, TableStatsRow } from '.
 import { type Term, r, system } from '../reql/terms';
 import { Outdated, useQuery } from '../state/query';
 import { href } from '../state/route';
-import { canReadSystem, isAdmin, issues, loadMembers, serverStatus, statusError } from '../state/server';
-import { fetchNow, session } from '../state/session';
+import { mayReadStatus, issues, loadMembers, serverStatus, statusError } from '../state/server';
+import { mayReadSystem } from '../state/permissions';
+import { fetchNow, isAdmin, session } from '../state/session';
 
 export default function Overview() {
+  if (mayReadStatus.value && mayReadSystem('backup_log', 'server_status')) return <Status />;
+  return (
+    <div class="page">
+      <p class="headline">
+        Welcome, {session.value!.user}.{' '}
+        <span class="muted">
+          Your tables are on the <a href={href(['data'])}>Data</a> page.
+        </span>
+      </p>
+      <p class="muted">
+        The server's status is shown to users who can read the database <code>rethinkdb</code>.
+      </p>
+    </div>
+  );
+}
+
+function Status() {
   const { value, error, reload } = useQuery(
     signal =>
       fetchNow<{
@@ -53,21 +71,6 @@ export default function Overview() {
   useEffect(() => {
     if (value) reload(); // so that the cards do not contradict a new issue
   }, [issueTypes]);
-  if (canReadSystem.value === false) {
-    return (
-      <div class="page">
-        <p class="headline">
-          Welcome, {session.value!.user}.{' '}
-          <span class="muted">
-            Your tables are on the <a href={href(['data'])}>Data</a> page.
-          </span>
-        </p>
-        <p class="muted">
-          The server's status is shown to users who can read the database <code>rethinkdb</code>.
-        </p>
-      </div>
-    );
-  }
   const latest = statusError.value ? undefined : serverStatus.value?.engine;
   const legend = latest && (
     <span class="row muted">

@@ -1,6 +1,6 @@
 // Running queries, and the statistics per query shape.
-import { useState } from 'preact/hooks';
-import { Dialog } from '../components/controls';
+
+import { Confirm } from '../components/controls';
 import { Card } from '../components/isolated';
 import { ErrorMessage } from '../components/message';
 import { Running } from '../queries/running';
@@ -9,8 +9,7 @@ import type { QueryStatsRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { query, setParams } from '../state/route';
-import { isAdmin } from '../state/server';
-import { fetchNow } from '../state/session';
+import { fetchNow, isAdmin } from '../state/session';
 
 const POLL_S = 5;
 const MAX_SHOWN = 100;
@@ -22,7 +21,7 @@ export default function Queries() {
     [order],
     POLL_S,
   );
-  const [isResetting, setResetting] = useState(false);
+
   const controls = (
     <div class="row">
       <select aria-label="Sort by" value={order} onChange={event => setParams({ order: event.currentTarget.value })}>
@@ -33,9 +32,15 @@ export default function Queries() {
         ))}
       </select>
       {isAdmin.value && (
-        <button class="button" onClick={() => setResetting(true)}>
-          Reset …
-        </button>
+        <Confirm
+          class="button"
+          button="Reset …"
+          title="Reset the statistics?"
+          action="Reset"
+          onAction={writer => writer.write(system('query_stats').delete())}
+        >
+          <p>The statistics of all users and servers start again from zero.</p>
+        </Confirm>
       )}
     </div>
   );
@@ -50,17 +55,6 @@ export default function Queries() {
         {value && <Shapes rows={value} order={order} />}
         {value?.length === MAX_SHOWN && <p class="muted">Only the first {MAX_SHOWN} are shown.</p>}
       </Card>
-      {isResetting && (
-        <Dialog
-          title="Reset the statistics?"
-          action="Reset"
-          isDestructive
-          onClose={() => setResetting(false)}
-          onAction={writer => writer.write(system('query_stats').delete())}
-        >
-          <p>The statistics of all users and servers start again from zero.</p>
-        </Dialog>
-      )}
     </div>
   );
 }

@@ -6,8 +6,8 @@ import { Gaps } from '../components/gaps';
 import { useQuery } from '../state/query';
 import { href, viewedTime, path } from '../state/route';
 import { type TableInfo, type TableName, infoOf } from '../state/catalog';
-import { usePermissions } from '../state/permissions';
-import { isAdmin } from '../state/server';
+import { may } from '../state/permissions';
+import { isAdmin } from '../state/session';
 import { Documents } from '../table/documents';
 import { Indexes } from '../table/indexes';
 import { Feed } from '../table/changes';
@@ -28,14 +28,16 @@ export function TablePage({
 }) {
   const tab = path.value[3] ?? 'documents';
   const isNow = viewedTime.value === null;
-  const permissions = usePermissions(db, table);
-  const info = useQuery<TableInfo>(
-    async signal => (known?.primaryKey ? { primary_key: known.primaryKey } : infoOf(db, table, signal)),
-    [db, table, viewedTime.value, known?.primaryKey],
+  const mayRead = may('read', db, table),
+    mayConfigure = may('config', db, table);
+  const info = useQuery<TableInfo | undefined>(
+    async signal =>
+      known?.primaryKey ? { primary_key: known.primaryKey } : mayRead ? infoOf(db, table, signal) : undefined,
+    [db, table, viewedTime.value, known?.primaryKey, mayRead],
   );
   const primaryKey = known?.primaryKey ?? info.value?.primary_key;
   const gap = isNow ? undefined : info.value?.not_in_step;
-  if (isMissing)
+  if (isMissing || !(mayRead || mayConfigure))
     return (
       <Empty
         title={`There ${isNow ? 'is' : 'was'} no table ${db}.${table}${isNow ? '' : ' at that time'}${isAdmin.value ? '' : ' that you may use'}`}
@@ -61,27 +63,27 @@ export function TablePage({
       <nav class="tabs" aria-label="Table sections">
         {Object.entries(TABS)
           .filter(([name]) => isNow || name === 'documents' || name === 'indexes')
-          .filter(([name]) => name !== 'settings' || permissions.canConfigure)
+          .filter(([name]) => (name === 'settings' ? mayConfigure : mayRead))
           .map(([name, text]) => (
             <a key={name} href={href(['data', db, table, name])} aria-current={name === tab ? 'page' : undefined}>
               {text}
             </a>
           ))}
       </nav>
-      {known === undefined || primaryKey === undefined ? (
+      {isNow && mayConfigure && (tab === 'settings' || !mayRead) ? (
+        <Settings db={db} table={table} />
+      ) : known === undefined || primaryKey === undefined ? (
         info.error ? (
           <ErrorMessage error={info.error} />
         ) : (
           <p class="muted">Reading the table …</p>
         )
       ) : tab === 'indexes' ? (
-        <Indexes db={db} table={table} canChange={isNow && permissions.canConfigure} />
+        <Indexes db={db} table={table} canChange={isNow && mayConfigure} />
       ) : tab === 'changes' && isNow ? (
         <Feed db={db} table={table} primaryKey={primaryKey} />
-      ) : tab === 'settings' && isNow ? (
-        <Settings db={db} table={table} />
       ) : (
-        <Documents db={db} table={table} known={known} primaryKey={primaryKey} permissions={permissions} />
+        <Documents db={db} table={table} known={known} primaryKey={primaryKey} />
       )}
     </>
   );

@@ -1,18 +1,20 @@
 import { useEffect, useState } from 'preact/hooks';
-import { Choice, Empty, Field } from '../components/controls';
+import { Empty } from '../components/controls';
+import { Choice, useForm } from '../components/form';
 import { EraseDialog } from '../components/erase';
 import { ErrorMessage, Message } from '../components/message';
-import { RestoreDialog, type RestoreRequest } from '../components/restore';
+import { OpenRestore, openRestore } from '../components/restore';
 import { SearchProgress } from '../components/log_search';
 import { SelectorInput } from '../components/selectors';
 import { iso } from '../components/strip';
 import { TimeField } from '../components/timefield';
 import { Undrop, describeDrop, describeOlder, useDropped } from '../data/dropped';
-import { go, href, viewAt, viewedMs, path, setParams, query } from '../state/route';
+import { formatTime } from '../format';
+import { go, href, viewAt, viewedMs, viewedTime, path, setParams, query } from '../state/route';
 import { loadCatalog } from '../state/catalog';
 import { activityError, hasHistory, refreshActivity, span } from '../state/activity';
 import { useQuery } from '../state/query';
-import { isAdmin } from '../state/server';
+import { isAdmin } from '../state/session';
 import { Comparison } from '../time/comparison';
 import { LargeWrites } from '../time/large_writes';
 import { PointInTime } from '../time/point_in_time';
@@ -21,8 +23,8 @@ import { Timeline } from '../time/timeline';
 import { WRITES, WritesPage } from '../time/writes';
 
 /** Dropped tables that can be restored. */
-function DroppedTables({ onRestore }: { onRestore: (initial: RestoreRequest) => void }) {
-  const { value } = useQuery(signal => loadCatalog(true, signal), []);
+function DroppedTables() {
+  const { value } = useQuery(signal => loadCatalog(null, signal), []);
   const { shown, more } = useDropped(value);
   const [erased, setErased] = useState<string>();
   return shown.length === 0 ? null : (
@@ -49,7 +51,7 @@ function DroppedTables({ onRestore }: { onRestore: (initial: RestoreRequest) => 
             </button>
             <button
               class="button"
-              onClick={() => onRestore({ to: iso(Date.parse(drop.time) - 1), names: [drop.table], all: [drop.table] })}
+              onClick={() => openRestore({ to: iso(Date.parse(drop.time) - 1), name: drop.table, isFixed: true })}
             >
               Restore …
             </button>
@@ -89,11 +91,40 @@ export default function Time() {
   return name === undefined || name === WRITES ? <WritesPage /> : <UndoPage key={name} name={name} />;
 }
 
+const viewAtMs = (ms: number | null): void => viewAt(ms === null ? null : iso(ms));
+
+function Compare({ from, to, onFrom }: { from: number; to: number | null; onFrom: (ms: number | null) => void }) {
+  const form = useForm();
+  const where = query.value.get('where') ?? '';
+  return (
+    <>
+      <div class="row wrap fields" {...form.props}>
+        <TimeField label="From" required value={from} onChange={onFrom} />
+        <TimeField label="To" hint={to === null && 'Leave empty for now.'} value={to} onChange={viewAtMs} />
+        <SelectorInput name="where" label="Only rows where" />
+        {to !== null && (
+          <button class="button" onClick={() => viewAt(null)}>
+            To now
+          </button>
+        )}
+        <button
+          class="button"
+          disabled={!form.isValid}
+          onClick={() => openRestore({ to: iso(from), where, destination: where ? 'replace' : 'beside' })}
+        >
+          Restore to {formatTime(from, true)} …
+        </button>
+      </div>
+      {form.isValid && <Comparison from={from} to={to} />}
+    </>
+  );
+}
+
 function Past() {
   const mode = query.value.has('from') ? 'two' : 'one';
   const from = Date.parse(query.value.get('from') ?? '') || null;
   const setFrom = (ms: number | null): void => setParams({ from: ms === null ? '' : iso(ms) });
-  const [initial, setInitial] = useState<RestoreRequest>();
+
   useEffect(refreshActivity, []);
 
   if (!span.value)
@@ -128,7 +159,12 @@ function Past() {
           value={mode}
           onChange={next =>
             next !== mode &&
-            setParams(next === 'two' ? { from: iso(at ?? start), at: null } : { from: null, where: null })
+            // The point in time is the start of the comparison, whose end waits in `to` meanwhile.
+            setParams(
+              next === 'two'
+                ? { from: iso(at ?? start), at: query.value.get('to'), to: null }
+                : { from: null, at: iso(start), to: viewedTime.value },
+            )
           }
           options={[
             ['one', 'Point in time'],
@@ -140,7 +176,7 @@ function Past() {
       <Timeline
         chosen={mode === 'one' ? at : start}
         until={mode === 'one' ? undefined : at}
-        onChoose={ms => (mode === 'one' ? viewAt(ms === null ? null : iso(ms)) : setFrom(ms))}
+        onChoose={ms => (mode === 'one' ? viewAtMs(ms) : setFrom(ms))}
       />
       {activity && at === null && mode === 'one' && <LargeWrites writes={activity.large} />}
       {mode === 'one' &&
@@ -149,32 +185,16 @@ function Past() {
             <Empty title="Choose a time">
               <p>Click on the timeline, or type a time and press Enter.</p>
               <div style={{ textAlign: 'left' }}>
-                <TimeField label="Time" value={high} onChange={ms => viewAt(iso(ms))} />
+                <TimeField label="Time" value={null} onChange={viewAtMs} />
               </div>
             </Empty>
           </section>
         ) : (
-          <PointInTime at={at} onRestore={setInitial} />
+          <PointInTime at={at} />
         ))}
-      {mode === 'two' && (
-        <>
-          <div class="row wrap">
-            <TimeField label="From" value={start} onChange={setFrom} />
-            <TimeField label="To" value={at ?? high} onChange={ms => viewAt(ms >= high ? null : iso(ms))} />
-            <Field label="Only rows where">
-              <SelectorInput name="where" />
-            </Field>
-            {at !== null && (
-              <button class="button" style={{ alignSelf: 'end' }} onClick={() => viewAt(null)}>
-                To now
-              </button>
-            )}
-          </div>
-          <Comparison from={start} to={at} />
-        </>
-      )}
-      {activity && activity.drops.length > 0 && <DroppedTables onRestore={setInitial} />}
-      {initial && <RestoreDialog initial={initial} onClose={() => setInitial(undefined)} />}
+      {mode === 'two' && <Compare from={start} to={at} onFrom={setFrom} />}
+      {activity && activity.drops.length > 0 && <DroppedTables />}
+      <OpenRestore />
     </div>
   );
 }

@@ -1,14 +1,15 @@
 import { useState } from 'preact/hooks';
 import { AccountDialog } from '../access/account';
-import { GrantDialog, GrantTable, grants } from '../access/grants';
-import { Dialog, Empty, Pill } from '../components/controls';
+import { GLOBAL, GrantDialog, GrantTable, grants } from '../access/grants';
+import { Confirm, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
 import { ErrorMessage } from '../components/message';
 import type { PermissionRow, UserRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { loadCatalog, namesIn } from '../state/catalog';
-import { fetchNow, isPermissionError } from '../state/session';
+import { mayWriteSystem } from '../state/permissions';
+import { fetchNow } from '../state/session';
 
 /** null: a replicated user, whose password the source checks until one is set here. */
 const PASSWORDS: Record<string, string> = {
@@ -17,11 +18,7 @@ const PASSWORDS: Record<string, string> = {
   null: 'uses the password of the replication source',
 };
 type DialogState =
-  | { kind: 'new' }
-  | { kind: 'password'; user: string }
-  | { kind: 'no password'; user: string }
-  | { kind: 'remove'; user: string }
-  | { kind: 'grant'; start: Partial<PermissionRow> };
+  { kind: 'new' } | { kind: 'password'; user: string } | { kind: 'grant'; start: Partial<PermissionRow> };
 
 export default function Users() {
   const { value, error } = useQuery(
@@ -36,29 +33,21 @@ export default function Users() {
       ),
     [],
   );
-  const databases = useQuery(signal => loadCatalog(true, signal), []);
+  const databases = useQuery(signal => loadCatalog(null, signal), []);
   const [dialog, setDialog] = useState<DialogState>();
   const close = (): void => setDialog(undefined);
-  if (isPermissionError(error))
-    return (
-      <div class="page">
-        <h1>Users</h1>
-        <Empty title="You do not have permission to view users">
-          <p>
-            They are shown to users who can read the database <code>rethinkdb</code>.
-          </p>
-        </Empty>
-      </div>
-    );
-  const scopes = namesIn(databases.value ?? []);
+  const scopes = [GLOBAL, ...namesIn(databases.value ?? []), 'rethinkdb'];
+  const mayChange = mayWriteSystem('users');
   return (
     <div class="page">
       <header class="row wrap apart">
         <h1>Users</h1>
-        <button class="button main" onClick={() => setDialog({ kind: 'new' })}>
-          <Icon name="plus" size={16} />
-          User
-        </button>
+        {mayChange && (
+          <button class="button main" onClick={() => setDialog({ kind: 'new' })}>
+            <Icon name="plus" size={16} />
+            User
+          </button>
+        )}
       </header>
       <ErrorMessage error={error} />
       {value?.users.map(user => {
@@ -69,23 +58,34 @@ export default function Users() {
               <h2 class="truncate">{user.id}</h2>
               <Pill tone={user.password === false ? 'bad' : ''}>{PASSWORDS[String(user.password)]}</Pill>
               <span class="grow" />
-              <button class="button" onClick={() => setDialog({ kind: 'password', user: user.id })}>
-                Set password
-              </button>
-              {user.password === true && (
-                <button class="button plain danger" onClick={() => setDialog({ kind: 'no password', user: user.id })}>
-                  Clear password
+              {mayChange && (
+                <button class="button" onClick={() => setDialog({ kind: 'password', user: user.id })}>
+                  Set password
                 </button>
               )}
-              {user.id !== 'admin' && (
-                <>
-                  <button class="button" onClick={() => setDialog({ kind: 'grant', start: { user: user.id } })}>
-                    Set permissions
-                  </button>
-                  <button class="button plain danger" onClick={() => setDialog({ kind: 'remove', user: user.id })}>
-                    Remove
-                  </button>
-                </>
+              {mayChange && user.password === true && (
+                <Confirm
+                  button="Clear password"
+                  title={`Clear the password of ${user.id}?`}
+                  action="Clear"
+                  onAction={writer => writer.write(system('users').get(user.id).update({ password: false }))}
+                >
+                  <p>Anyone who can reach this server can then log in as {user.id}.</p>
+                </Confirm>
+              )}
+              {user.id !== 'admin' && mayWriteSystem('permissions') && (
+                <button class="button" onClick={() => setDialog({ kind: 'grant', start: { user: user.id } })}>
+                  Set permissions
+                </button>
+              )}
+              {user.id !== 'admin' && mayChange && (
+                <Confirm
+                  title={`Remove ${user.id}?`}
+                  action="Remove"
+                  onAction={writer => writer.write(system('users').get(user.id).delete())}
+                >
+                  <p>Programs that log in as {user.id} stop working. No data is deleted.</p>
+                </Confirm>
               )}
             </header>
             {user.id === 'admin' ? (
@@ -101,40 +101,20 @@ export default function Users() {
       {dialog?.kind === 'new' && (
         <AccountDialog
           onClose={close}
-          onCreated={user => setTimeout(() => setDialog({ kind: 'grant', start: { user } }))} // after this dialog has closed
+          onCreated={user =>
+            mayWriteSystem('permissions') && setTimeout(() => setDialog({ kind: 'grant', start: { user } }))
+          } // after this dialog has closed
         />
       )}
       {dialog?.kind === 'password' && <AccountDialog user={dialog.user} onClose={close} />}
-      {dialog?.kind === 'no password' && (
-        <Dialog
-          title={`Clear the password of ${dialog.user}?`}
-          isDestructive
-          action="Clear"
-          onClose={close}
-          onAction={writer => writer.write(system('users').get(dialog.user).update({ password: false }))}
-        >
-          <p>Anyone who can reach this server can then log in as {dialog.user}.</p>
-        </Dialog>
-      )}
       {dialog?.kind === 'grant' && value && (
         <GrantDialog
           users={value.users.map(user => user.id).filter(name => name !== 'admin')}
-          scopes={['', ...scopes]}
+          scopes={scopes}
           given={value.grants}
           start={dialog.start}
           onClose={close}
         />
-      )}
-      {dialog?.kind === 'remove' && (
-        <Dialog
-          title={`Remove ${dialog.user}?`}
-          isDestructive
-          action="Remove"
-          onClose={close}
-          onAction={writer => writer.write(system('users').get(dialog.user).delete())}
-        >
-          <p>Programs that log in as {dialog.user} stop working. No data is deleted.</p>
-        </Dialog>
       )}
     </div>
   );

@@ -8,7 +8,8 @@ import type { QueryJobRow } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import type { Action } from '../state/actions';
 import { useQuery } from '../state/query';
-import { fetchNow, isPermissionError } from '../state/session';
+import { mayReadSystem, mayWriteSystem } from '../state/permissions';
+import { fetchNow } from '../state/session';
 import { notify } from '../state/toasts';
 
 const POLL_S = 2;
@@ -20,7 +21,16 @@ const isFeed = ({ info }: QueryJobRow): boolean => /\.changes\(/.test(info.query
 const isPoll = ({ info, duration_sec: duration }: QueryJobRow): boolean =>
   duration < 1 && info.query.includes('r.db("rethinkdb")');
 
-export function Running() {
+export const Running = () =>
+  mayReadSystem('jobs') ? (
+    <RunningQueries />
+  ) : (
+    <p class="muted">
+      They are shown to users who can read the table <code>rethinkdb.jobs</code>.
+    </p>
+  );
+
+function RunningQueries() {
   const { value, error } = useQuery(
     signal =>
       fetchNow<QueryJobRow[]>(system('jobs').filter({ type: 'query' }).orderBy(r.desc('duration_sec')), {}, signal),
@@ -32,12 +42,6 @@ export function Running() {
     const { deleted } = await writer.write<{ deleted: number }>(system('jobs').get(target!.id).delete());
     notify(deleted ? 'The query was cancelled.' : 'The query had already ended.');
   };
-  if (isPermissionError(error))
-    return (
-      <p class="muted">
-        They are shown to users who can read the table <code>rethinkdb.jobs</code>.
-      </p>
-    );
   // Changefeeds run for as long as their clients, and would hide the slow queries.
   const all = (error ? [] : (value ?? []))
     .filter(one => !isPoll(one))
@@ -75,9 +79,11 @@ export function Running() {
                 </td>
                 <td class="right nowrap">{seconds(one.duration_sec)}</td>
                 <td class="right">
-                  <button class="button danger" onClick={() => setTarget(one)}>
-                    Cancel …
-                  </button>
+                  {mayWriteSystem('jobs') && (
+                    <button class="button danger" onClick={() => setTarget(one)}>
+                      Cancel …
+                    </button>
+                  )}
                 </td>
               </tr>
             ))}

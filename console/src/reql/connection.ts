@@ -1,6 +1,14 @@
 // A ReQL connection over the server's HTTP port, as the logged-in user.
 import { openBranch } from '../state/branch';
+import { type Patience, Unreachable, send } from './http';
 import type { Raw, Term } from './terms';
+
+/** What the server knows about the effect of a failed query. See docs/retries.md. */
+interface Outcome {
+  written: boolean | null;
+  retryable: boolean;
+  code?: string;
+}
 
 /** An error response. path: the backtrace, which locates the failing subterm. */
 export class QueryError extends Error {
@@ -9,6 +17,7 @@ export class QueryError extends Error {
     readonly path: (number | string)[] = [],
     readonly code = 0,
     readonly isCompileError = false,
+    readonly outcome?: Outcome,
   ) {
     super(message);
   }
@@ -24,12 +33,6 @@ export class QueryError extends Error {
   }
 }
 
-/** The server cannot be reached or does not accept queries. */
-export class Unreachable extends Error {}
-
-/** The session is missing or has expired. */
-export class LoggedOut extends Error {}
-
 export interface QueryResponse {
   token: number;
   items: unknown[];
@@ -44,67 +47,66 @@ const PERMISSION = 6000000,
   OP_INDETERMINATE = 4200000,
   START = 1,
   CONTINUE = 2,
-  STOP = 3;
+  STOP = 3,
+  SERVER_INFO = 5;
 const ATOM = 1,
   PARTIAL = 3,
   FIRST_ERROR = 16,
   COMPILE_ERROR = 17;
 const FEEDS = new Set([1, 2, 3, 4]); // response notes that indicate a changefeed
-const GATEWAY_ERRORS = new Set([502, 504]); // of a reverse proxy
-const NO_RESPONSE = 'The server is not responding.';
 const NOT_OPEN = 'This HTTP connection is not open.';
 const OPTIONS = { time_format: 'raw', binary_format: 'raw', group_format: 'raw' };
 
-let csrfToken = '';
-export const setToken = (token: string): void => {
-  csrfToken = token;
-};
-
-/** Sends a request with the CSRF token. */
-export async function send(path: string, init: RequestInit = {}): Promise<Response> {
-  let response: Response;
-  try {
-    // The URL is relative, because a reverse proxy may serve the console under a path prefix.
-    response = await fetch(`.${path}`, { ...init, headers: { 'x-csrf-token': csrfToken } });
-  } catch (error) {
-    if (init.signal?.aborted) throw error;
-    throw new Unreachable(NO_RESPONSE);
-  }
-  if (response.status === 401) throw new LoggedOut((await response.text()).trim());
-  return response;
+interface Start extends Patience {
+  /** Receives the token, with which the query can be stopped before it responds. */
+  onToken?: (token: number) => void;
 }
+
+/** RethinkDB's message says that its own web interface lacks the option. */
+const withOwnAdvice = (message: string): string =>
+  message.replace('(not available in the Data Explorer)', '(in Explore, `.run({arrayLimit: …})`)');
 
 export class Connection {
   #token = 0;
   #id: Promise<string> | undefined;
 
-  /** Starts a query and returns its first response. options: run options, such as {max_batch_rows: 50}. onToken:
-   *  receives the token, with which the query can be stopped before it responds. */
+  /** isPatient: the default for its requests. */
+  constructor(readonly isPatient = false) {}
+
+  /** Starts a query and returns its first response. options: run options, such as {max_batch_rows: 50}. */
   async start(
     term: Term | { raw: Raw },
     options: Record<string, Raw> = {},
-    signal?: AbortSignal,
-    onToken?: (token: number) => void,
+    { onToken, ...patience }: Start = {},
   ): Promise<QueryResponse> {
     const token = (this.#token += 1);
     onToken?.(token);
     const query = JSON.stringify([START, term.raw, { ...OPTIONS, ...options }]);
     try {
-      return await this.#request(token, query, signal);
+      return await this.#request(token, query, patience);
     } catch (error) {
       if (!(error instanceof QueryError) || error.message !== NOT_OPEN) throw error;
-      return this.#request(token, query, signal); // the connection expired or the server restarted: retry on a new one
+      return this.#request(token, query, patience); // the connection expired or the server restarted: retry on a new one
     }
   }
 
   /** Fetches the next batch. */
   next(token: number, signal?: AbortSignal): Promise<QueryResponse> {
-    return this.#request(token, `[${CONTINUE}]`, signal);
+    return this.#request(token, `[${CONTINUE}]`, { signal }).catch((error: Error) => {
+      throw error.message === NOT_OPEN
+        ? new QueryError('The server has closed this result. Run the query again.')
+        : error;
+    });
   }
 
-  /** Ends a query or a stream. */
-  async stop(token: number): Promise<void> {
-    await this.#request(token, `[${STOP}]`);
+  /** Keeps the connection and its cursors open. The server closes one that was idle for five minutes. */
+  async ping(): Promise<void> {
+    await this.#request((this.#token += 1), `[${SERVER_INFO}]`);
+  }
+
+  /** Ends a query or a stream. A failure means that it has ended already, or ends with its connection. */
+  stop(token: number): void {
+    this.#request(token, `[${STOP}]`, { isPatient: true }).catch(() => undefined);
   }
 
   /** Closes the connection with all of its queries. */
@@ -115,11 +117,15 @@ export class Connection {
       await send(`/ajax/reql/close-connection?conn_id=${encodeURIComponent(id)}`, { method: 'POST', keepalive: true });
   }
 
-  async #open(): Promise<string> {
+  async #open(isPatient: boolean): Promise<string> {
     try {
       const search = openBranch === null ? '' : `?${new URLSearchParams({ branch: openBranch })}`;
-      const response = await send(`/ajax/reql/open-new-connection${search}`, { method: 'POST' });
-      if (search && [403, 404].includes(response.status)) throw new QueryError((await response.text()).trim());
+      const response = await send(`/ajax/reql/open-new-connection${search}`, { method: 'POST', isPatient });
+      if (search && [403, 404].includes(response.status))
+        throw new QueryError((await response.text()).trim(), [], OP_FAILED, false, {
+          written: false,
+          retryable: false,
+        });
       if (!response.ok) throw new Unreachable(`Server error: ${(await response.text()).trim()}`);
       return await response.text();
     } catch (error) {
@@ -128,21 +134,25 @@ export class Connection {
     }
   }
 
-  async #request(token: number, query: string, signal?: AbortSignal): Promise<QueryResponse> {
-    const opening = (this.#id ??= this.#open());
+  async #request(
+    token: number,
+    query: string,
+    { signal, isPatient = this.isPatient }: Patience = {},
+  ): Promise<QueryResponse> {
+    const opening = (this.#id ??= this.#open(isPatient));
     const id = await opening;
     const text = new TextEncoder().encode(query);
     const body = new Uint8Array(8 + text.length);
     new DataView(body.buffer).setBigUint64(0, BigInt(token), true);
     body.set(text, 8);
-    const response = await send(`/ajax/reql/?conn_id=${encodeURIComponent(id)}`, { method: 'POST', body, signal });
-    if (GATEWAY_ERRORS.has(response.status)) throw new Unreachable(NO_RESPONSE);
+    const response = await send(`/ajax/reql/?conn_id=${encodeURIComponent(id)}`, {
+      method: 'POST',
+      body,
+      signal,
+      isPatient,
+    });
     if (!response.ok) throw new QueryError(`Server error: ${(await response.text()).trim()}`);
-    const frame = new Uint8Array(
-      await response.arrayBuffer().catch((error: Error) => {
-        throw signal?.aborted ? error : new Unreachable(NO_RESPONSE);
-      }),
-    );
+    const frame = new Uint8Array(await response.arrayBuffer());
     const {
       t: kind,
       r: items,
@@ -150,10 +160,11 @@ export class Connection {
       e: code,
       n: notes = [],
       p: profile,
+      outcome,
     } = JSON.parse(new TextDecoder().decode(frame.subarray(12)));
     if (kind >= FIRST_ERROR) {
       if (items[0] === NOT_OPEN && this.#id === opening) this.#id = undefined;
-      throw new QueryError(items[0], path, code, kind === COMPILE_ERROR);
+      throw new QueryError(withOwnAdvice(items[0]), path, code, kind === COMPILE_ERROR, outcome);
     }
     return {
       token,

@@ -281,7 +281,8 @@ const CONSOLE_TERMS: TermRow[] = [
   ['SET_INSERT', 88, 2, []],
   ['SET_DIFFERENCE', 91, 2, []],
   ['EPOCH_TIME', 101, 1, []],
-  ['UNION', 44, 0, []],
+  ['UNION', 44, 0, ['interleave']],
+  ['STATUS', 175, 1, []],
 ];
 
 export const r = makeR(CONSOLE_TERMS);

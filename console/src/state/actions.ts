@@ -1,16 +1,18 @@
 // Runs the console's actions, one click at a time.
 //
-// Invariant: only an action writes. `fetchNow` refuses writes, and the only other way is the `Writer` that an action
-// receives here. Whatever its outcome, an action that has used its writer ends by loading the page's data again.
+// Invariant: only an action changes data or settings. `fetchNow` refuses writes, so it takes the `Writer` that an action
+// receives here. (`previewJob` also writes, but only the row of its own dry run.) Whatever its outcome, an action that
+// has used its writer ends by loading the page's data again.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { count, plural } from '../format';
-import { Unreachable } from '../reql/connection';
+
+import { Unreachable } from '../reql/http';
 import type { JobDocument } from '../reql/rows';
-import { type Term, system } from '../reql/terms';
-import { type JobRequest, follow, newJobId, noteCancelled, show } from './jobs';
+import { type Raw, type Term, system } from '../reql/terms';
+import { type JobRequest, follow, newId, noteCancelled, show } from './jobs';
 import { invalidate } from './query';
 import { isUncertain, runQuery } from './session';
-import { notifyError } from './toasts';
+import { notify, notifyError } from './toasts';
 
 /** How long a control stays busy at least, so that the second click of a double click cannot start it again. */
 const HOLD_MS = 350;
@@ -28,23 +30,38 @@ interface WriteResult {
   inserted?: number;
   replaced?: number;
   deleted?: number;
+  warnings?: string[];
 }
+
+interface WriteOptions {
+  /** The message in place of that for a duplicate key. */
+  ifTaken?: string;
+  runOptions?: Record<string, Raw>;
+  /** The write ends this server, so that a lost connection is no reason to repeat it. */
+  isLast?: boolean;
+}
+
+const sendOnce = <T>(term: Term, { runOptions }: WriteOptions): Promise<T> =>
+  runQuery<T>(term, runOptions, { isPatient: true });
+
+export const isDuplicateKey = (message: string): boolean => message.startsWith('Duplicate primary key');
 
 class Writer {
   isUsed = false;
 
-  /** Throws WriteRejected if it fails for a row. ifTaken: the message in place of that for a duplicate key. */
-  async write<T>(term: Term, ifTaken?: string): Promise<T> {
+  /** Throws WriteRejected if it fails for a row. */
+  async write<T>(term: Term, options: WriteOptions = {}): Promise<T> {
     this.isUsed = true;
-    const result = await runQuery<T & WriteResult>(term).catch((cause: Error) => {
+    const result = await sendOnce<T & WriteResult>(term, options).catch((cause: Error) => {
       if (!(cause instanceof Unreachable)) throw cause;
       throw new Unreachable(
         'The server did not respond, so this may or may not have happened. Check before you repeat it.',
       );
     });
     const { errors = 1, first_error: reason, inserted = 0, replaced = 0, deleted = 0 } = result;
+    for (const warning of result.warnings ?? []) notify(warning);
     if (reason === undefined) return result;
-    if (ifTaken && reason.startsWith('Duplicate primary key')) throw new WriteRejected(ifTaken);
+    if (options.ifTaken && isDuplicateKey(reason)) throw new WriteRejected(options.ifTaken);
     const written = inserted + replaced + deleted;
     throw new WriteRejected(
       written ? `${plural(written, 'row')} written, and ${count(errors)} refused. The first error: ${reason}` : reason,
@@ -78,7 +95,7 @@ class Writer {
 
   /** The ID is chosen here, so that the job can be found even if the response is lost. */
   async #insert({ table, row }: JobRequest): Promise<string> {
-    const id = newJobId();
+    const id = newId();
     try {
       await this.write(system(table).insert({ ...row, id }));
     } catch (failure) {
@@ -92,14 +109,35 @@ export type { Writer };
 /** A dialog stays open, without an error, if its action returns false. */
 export type Action = (writer: Writer) => Promise<unknown> | void;
 
-let beganMs = -Infinity;
-// An action may close its dialog between the two clicks, and the second one must not hit whatever lay behind it.
+const CONTROLS = 'a, button, label, summary, [role=row], [role=option]';
+let beganMs = -Infinity,
+  clicked: { control: Element | null; label: string | undefined } | undefined;
+
+function swallow(event: Event): void {
+  event.preventDefault();
+  event.stopPropagation();
+}
+
+// The second click of a double click counts only on an unchanged control that has started no action, such as "Next".
+// The first one may have closed a dialog, or turned "Pause" into "Resume".
 addEventListener(
   'click',
   event => {
-    if (event.detail < 2 || performance.now() - beganMs > DOUBLE_CLICK_MS) return;
-    event.preventDefault();
-    event.stopPropagation();
+    const control = (event.target as Element).closest(CONTROLS),
+      label = control?.textContent;
+    if (event.detail === 1) clicked = { control, label };
+    const isSame = control === clicked?.control && label === clicked.label;
+    if (event.detail > 1 && (!isSame || performance.now() - beganMs < DOUBLE_CLICK_MS)) swallow(event);
+  },
+  true,
+);
+// A held Enter would press each button that gets the focus, or run a query again and again.
+addEventListener(
+  'keydown',
+  event => {
+    const isNewline =
+      (event.target as Element).matches('textarea, .editor') && !(event.ctrlKey || event.metaKey || event.shiftKey);
+    if (event.key === 'Enter' && event.repeat && !isNewline) swallow(event);
   },
   true,
 );

@@ -7,8 +7,8 @@ import { Cancelled, search } from '../components/log_search';
 import type { ActivityReport } from '../reql/rows';
 import { openBranch } from './branch';
 import { type Loaded, watch } from './query';
-import { type Pulse, isAdmin, readPulse, recoveryWindow } from './server';
-import { session } from './session';
+import { type Pulse, readPulse, recoveryWindow } from './server';
+import { session, isAdmin } from './session';
 import { loadUndos } from './undos';
 
 export interface Range {
@@ -105,9 +105,9 @@ async function readSpan(high: number, since: string | null): Promise<Span> {
 let last: { pulse: Pulse; span: Span; tookMs: number } | undefined;
 let isAsked = false;
 
-async function load(): Promise<Span> {
+async function load(signal: AbortSignal): Promise<Span> {
   if (!isAsked && state.value.error && wasCancelled(state.value.error)) throw state.value.error;
-  const pulse = await readPulse(),
+  const pulse = await readPulse(signal),
     high = Date.parse(pulse.time) + 1,
     began = performance.now();
   if (last?.pulse.revision === pulse.revision) {

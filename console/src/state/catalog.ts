@@ -1,9 +1,8 @@
 // The databases and tables that are visible to this user.
 import type { TableInfoRow } from '../reql/rows';
 import { type Term, r } from '../reql/terms';
-import { may, mayConfigure } from './permissions';
-import { isAdmin } from './server';
-import { browseOptions, fetchViewed, fetchNow, isPermissionError } from './session';
+import { may } from './permissions';
+import { browseOptions, fetchViewed, fetchNow, isAdmin } from './session';
 
 export interface TableName {
   name: string;
@@ -16,22 +15,14 @@ export interface TableName {
 export interface DatabaseName {
   name: string;
   tables: TableName[];
-  /** Whether this user may create and drop its tables. */
-  canConfigure: boolean;
 }
 
 type Listed = { name: string; indexes?: string[]; info?: TableInfoRow; rows?: number };
 
-const ifAllowed = <T>(loading: Promise<T>): Promise<T | undefined> =>
-  loading.catch((error: Error) => {
-    if (!isPermissionError(error)) throw error;
-    return undefined;
-  });
-
-/** isNow: ignores the viewed time and lists the current tables. */
-export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise<DatabaseName[]> {
-  const fetch = <T>(term: Term): Promise<T> =>
-    isNow ? fetchNow<T>(term, browseOptions(), signal) : fetchViewed<T>(term, {}, signal);
+/** at: a recovery target; null is the present. */
+export async function loadCatalog(at: string | null, signal?: AbortSignal): Promise<DatabaseName[]> {
+  const isNow = at === null;
+  const fetch = <T>(term: Term): Promise<T> => fetchNow<T>(term, { ...browseOptions(), ...(!isNow && { at }) }, signal);
   const describe = (db: Term | string, name: Term | string): Term => {
     const table = r.db(db).table(name);
     return r.expr(isNow ? { name, info: table.info(), rows: table.count() } : { name, indexes: table.indexList() });
@@ -51,34 +42,23 @@ export async function loadCatalog(isNow: boolean, signal?: AbortSignal): Promise
           }),
         ),
     );
-  /** Any user may list all names, so each table is tried. At a past time, listing its indexes would need no grant. */
-  const ifUsable = async (db: string, name: string): Promise<Listed | undefined> => {
-    const table = r.db(db).table(name);
-    const found = await ifAllowed(
-      fetch<Listed>(isNow ? describe(db, name) : table.info().do(() => describe(db, name))),
-    );
-    return found ?? (isNow && (await may(table.config(), signal)) ? { name } : undefined);
+  /** Any user may list all names, but only describe the tables that she may read. */
+  const listUsable = async (): Promise<{ name: string; tables: Listed[] }[]> => {
+    const usable = (await list<string>((_, name) => name)).flatMap(({ name: db, tables }) => {
+      const own = tables.filter(name => may('read', db, name) || (isNow && may('config', db, name)));
+      const described = own.map(name => (may('read', db, name) ? describe(db, name) : { name }));
+      return own.length || (isNow && may('config', db)) ? { name: db, tables: described } : [];
+    });
+    return fetch(r.expr(usable));
   };
-  const listUsable = async () =>
-    Promise.all(
-      (await list<string>((_, name) => name)).map(async ({ name: db, tables }) => ({
-        name: db,
-        tables: (await Promise.all(tables.map(name => ifUsable(db, name)))).filter(one => one !== undefined),
-      })),
-    );
-  const whole = isNow || isAdmin.value ? await ifAllowed(list<Listed>(describe)) : undefined;
-  const databases = await Promise.all(
-    (whole ?? (await listUsable())).map(async ({ name, tables }) => ({
-      name,
-      canConfigure: isNow && (await mayConfigure(name, signal)),
-      tables: tables.map(({ info, indexes, ...table }) => ({
-        ...table,
-        ...(info && { id: info.id, primaryKey: info.primary_key }),
-        indexes: indexes ?? info?.indexes ?? [],
-      })),
+  return (await (isAdmin.value ? list<Listed>(describe) : listUsable())).map(({ name, tables }) => ({
+    name,
+    tables: tables.map(({ info, indexes, ...table }) => ({
+      ...table,
+      ...(info && { id: info.id, primaryKey: info.primary_key }),
+      indexes: indexes ?? info?.indexes ?? [],
     })),
-  );
-  return databases.filter(db => isAdmin.value || db.tables.length || db.canConfigure);
+  }));
 }
 
 /** The names of databases and tables, as "db" and "db.table". */

@@ -1,10 +1,33 @@
 // The text form of documents in editors and filters: JSON with Date("ISO 8601") and Binary("base64").
-import { isTime, isoOf, localOffset } from '../format';
+import { bytes, isTime, isoOf, localOffset } from '../format';
 
 const ISO = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d:\d\d)?)?$/;
 const BASE64 = /^[A-Za-z\d+/]*={0,2}$/;
 // Strings are matched too, so that their contents are left alone.
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\b(Date|Binary)\(\s*"([^"]*)"\s*\)|-?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?/g;
+
+const MAX_SHOWN_BASE64 = 10_000;
+
+/** The large binaries of the open editor. Its text has only their labels, since a browser takes many seconds to lay out
+ *  megabytes in a text area, at every key. */
+const attachments = new Map<string, string>();
+let lastAttachment = 0;
+
+export const forgetAttachments = (): void => attachments.clear();
+
+/** A binary as the editor shows it, such as Binary("AAEC") or Binary("#1, 3 MB"). */
+export function formatBinary(base64: string): string {
+  if (base64.length <= MAX_SHOWN_BASE64) return `Binary("${base64}")`;
+  const [label = `#${(lastAttachment += 1)}, ${bytes((base64.length * 3) / 4)}`] =
+    [...attachments].find(([, data]) => data === base64) ?? [];
+  attachments.set(label, base64);
+  return `Binary("${label}")`;
+}
+
+function parseBinary(text: string): object | undefined {
+  const data = attachments.get(text) ?? (BASE64.test(text) && text.length % 4 === 0 ? text : undefined);
+  return data === undefined ? undefined : { $reql_type$: 'BINARY', data };
+}
 
 /** Parses ISO 8601 as a ReQL time; undefined if it is invalid. Without an offset, the browser's time zone applies. */
 export function parseTime(text: string): object | undefined {
@@ -30,12 +53,7 @@ export const parseDocument = (text: string): unknown =>
     text.replace(TOKEN, (token, kind: string | undefined, data: string) => {
       if (/^[-\d]/.test(token)) checkNumber(token);
       if (kind === undefined) return token;
-      const value =
-        kind === 'Date'
-          ? parseTime(data)
-          : BASE64.test(data) && data.length % 4 === 0
-            ? { $reql_type$: 'BINARY', data }
-            : undefined;
+      const value = kind === 'Date' ? parseTime(data) : parseBinary(data);
       if (value !== undefined) return JSON.stringify(value);
       throw new Error(
         kind === 'Date'
@@ -54,7 +72,7 @@ export function formatDocument(value: unknown, indent = ''): string {
     return isExact ? `Date("${text}")` : JSON.stringify(value);
   }
   const { $reql_type$: type, data } = value as Record<string, unknown>;
-  if (type === 'BINARY') return `Binary("${String(data).replace(/\s/g, '')}")`;
+  if (type === 'BINARY') return formatBinary(String(data).replace(/\s/g, ''));
   const isArray = Array.isArray(value),
     inner = `${indent}  `;
   const lines = Object.entries(value).map(

@@ -21,8 +21,7 @@ export function useFeed<T>(
     const follow = async (): Promise<void> => {
       while (isActive) {
         try {
-          let response = await connection.start(make());
-          token = response.token;
+          let response = await connection.start(make(), {}, { onToken: started => (token = started) });
           setError(undefined);
           if (isActive) onChanges([]);
           while (isActive && response.isPartial) {
@@ -41,7 +40,7 @@ export function useFeed<T>(
     void follow();
     return () => {
       isActive = false;
-      if (token) connection.stop(token).catch(() => undefined);
+      if (token) connection.stop(token);
     };
   }, [key, isOn]);
   return error;

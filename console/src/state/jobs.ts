@@ -4,7 +4,7 @@ import { signal } from '@preact/signals';
 import type { JobDocument } from '../reql/rows';
 import { system } from '../reql/terms';
 import { openBranch } from './branch';
-import { invalidate } from './query';
+import { invalidate, within } from './query';
 import { fetchNow, isPermissionError, runQuery } from './session';
 import { notify, notifyError } from './toasts';
 
@@ -31,6 +31,7 @@ export interface Followed extends JobRequest {
 
 const POLL_MS = 600,
   DEBOUNCE_MS = 400,
+  POLL_DEADLINE_S = 8,
   MAX_RETRY_WAIT_MS = 60_000;
 const STORAGE_KEY = `rewinddb.console.jobs.${openBranch ?? ''}`;
 
@@ -41,10 +42,10 @@ export const endedJobs = signal(0);
 export const shownPlaces = new Set<string>();
 const cancellations = new Map<string, Promise<JobDocument | undefined>>();
 
-const pause = (ms: number) => new Promise(done => setTimeout(done, ms));
+export const pause = (ms: number) => new Promise(done => setTimeout(done, ms));
 
 /** `crypto.randomUUID` exists only over HTTPS. */
-export const newJobId = (): string =>
+export const newId = (): string =>
   'xxxxxxxx-xxxx-4xxx-8xxx-xxxxxxxxxxxx'.replace(/x/g, () =>
     (crypto.getRandomValues(new Uint8Array(1))[0]! % 16).toString(16),
   );
@@ -76,7 +77,9 @@ export function noteCancelled(id: string, row: Promise<JobDocument | undefined>)
 async function readUntilEnd(id: string, table: JobTable): Promise<Pick<Followed, 'job' | 'end' | 'problem'>> {
   for (let job: JobDocument | undefined; ; await pause(POLL_MS)) {
     try {
-      const row = await fetchNow<JobDocument | null>(system(table).get(id));
+      const row = await within(POLL_DEADLINE_S, signal =>
+        fetchNow<JobDocument | null>(system(table).get(id), {}, signal),
+      );
       job = row ?? (await cancellations.get(id)) ?? job;
       if (job?.state === 'successful' || job?.state === 'failed') return { job, end: job.state };
       if (row === null) return { job, end: job ? 'cancelled' : 'missing' };
@@ -125,7 +128,7 @@ export async function previewJob<T extends JobDocument>(
 ): Promise<T & { at: number }> {
   await pause(DEBOUNCE_MS);
   signal.throwIfAborted();
-  const id = newJobId();
+  const id = newId();
   const inserted = await runQuery<{ first_error?: string }>(system(table).insert({ ...request, id, dry_run: true }));
   if (inserted.first_error) throw new Error(inserted.first_error);
   try {

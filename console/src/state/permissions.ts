@@ -1,57 +1,55 @@
-// Detects the user's permissions with queries that change nothing.
-import { type Term, r } from '../reql/terms';
-import { useQuery } from './query';
+// The user's permissions, as the server reports them. Pages offer only what they allow, and send no query to find out.
+import { computed, effect, signal, untracked } from '@preact/signals';
+import { send } from '../reql/http';
 import { BRANCH_PAGES, openBranch } from './branch';
-import { isAdmin, canReadSystem } from './server';
-import { isPermissionError, runQuery, session } from './session';
+import { invalidate, watch } from './query';
+import { isAdmin, trackError, user } from './session';
 
-export interface Permissions {
-  canWrite: boolean;
-  canConfigure: boolean;
-}
+type Permission = 'read' | 'write' | 'config' | 'history';
+/** By scope: "", "db" or "db.table". The narrowest listed scope applies. */
+type Report = Record<string, Permission[]>;
 
-export async function may(term: Term, signal?: AbortSignal): Promise<boolean> {
-  try {
-    await runQuery(term, {}, signal);
-    return true;
-  } catch (error) {
-    if (isPermissionError(error)) return false;
-    throw error;
-  }
-}
+const POLL_S = 4;
+/** The system tables that a page reads. */
+export const STATUS_TABLES = ['current_issues', 'vaults', 'stats'];
+const PAGE_TABLES: Record<string, string[]> = {
+  backups: [...STATUS_TABLES, 'backups', 'backup_tasks', 'backup_schedules'],
+  branches: ['branches'],
+  cluster: ['members'],
+  users: ['users', 'permissions'],
+  logs: ['logs'],
+};
 
-/** Whether this user may create and drop tables in a database. */
-export const mayConfigure = async (db: string, signal?: AbortSignal): Promise<boolean> =>
-  isAdmin.value || may(r.db(db).config(), signal);
+const report = signal<Report | undefined>(undefined);
+/** Why the permissions could not be loaded the last time. */
+export const permissionsError = signal<Error | undefined>(undefined);
+export const arePermissionsKnown = computed(() => isAdmin.value || report.value !== undefined);
 
-/** Whether this user may create databases. known: an existing database, so that the probe creates nothing. */
-export async function mayCreateDatabases(known: string, signal?: AbortSignal): Promise<boolean> {
+export function may(permission: Permission, ...scope: [db?: string, table?: string]): boolean {
   if (isAdmin.value) return true;
-  try {
-    await runQuery(r.dbCreate(known), {}, signal);
-  } catch (error) {
-    if (isPermissionError(error)) return false;
-    if (!(error as Error).message.includes('already exists')) throw error;
-  }
-  return true;
+  const scopes = report.value ?? {};
+  const narrowest = [scope.join('.'), scope[0] ?? '', ''].find(name => Object.hasOwn(scopes, name));
+  return narrowest !== undefined && scopes[narrowest]!.includes(permission);
 }
 
-/** The user's permissions on a table. All are false until they have loaded. */
-export function usePermissions(db: string, table: string): Permissions {
-  const isAll = isAdmin.value;
-  const { value } = useQuery<Permissions>(
-    async signal => ({
-      canWrite: isAll || (await may(r.db(db).table(table).sync(), signal)),
-      canConfigure: isAll || (await may(r.db(db).table(table).config(), signal)),
-    }),
-    [db, table, session.value?.user],
-  );
-  return isAll ? { canWrite: true, canConfigure: true } : (value ?? { canWrite: false, canConfigure: false });
-}
+export const mayReadSystem = (...tables: string[]): boolean => tables.every(name => may('read', 'rethinkdb', name));
+export const mayWriteSystem = (...tables: string[]): boolean => tables.every(name => may('write', 'rethinkdb', name));
 
 /** Whether a page is available to this user. */
-export function canOpen(page: string): boolean {
-  if (openBranch !== null) return BRANCH_PAGES.includes(page);
-  if (['branches', 'cluster'].includes(page)) return isAdmin.value;
-  return !['backups', 'users', 'logs'].includes(page) || canReadSystem.value !== false;
+export const canOpen = (page: string): boolean =>
+  openBranch === null ? mayReadSystem(...(PAGE_TABLES[page] ?? [])) : BRANCH_PAGES.includes(page);
+
+async function loadReport(signal: AbortSignal): Promise<void> {
+  const response = await send('/ajax/permissions', { signal }).catch(error => Promise.reject(trackError(error)));
+  if (!response.ok) throw new Error(`Server error: ${(await response.text()).trim()}`);
+  const [known, received] = [report.peek(), (await response.json()) as Report];
+  if (signal.aborted || JSON.stringify(received) === JSON.stringify(known)) return;
+  report.value = received;
+  if (known) setTimeout(invalidate); // once the parts that are no longer permitted have left the page
 }
+
+effect(() => {
+  report.value = undefined;
+  if (!user.value || isAdmin.value) return undefined;
+  return untracked(() => watch(loadReport, POLL_S, ({ error }) => (permissionsError.value = error))).stop;
+});

@@ -3,13 +3,16 @@
 //
 // Invariant: a value is returned only for the keys that it was loaded for. One that a failure has left behind comes
 // with an `Outdated` error, and one that the user may no longer read is dropped.
+import { untracked } from '@preact/signals';
 import { useEffect, useRef, useState } from 'preact/hooks';
-import { Unreachable } from '../reql/connection';
+import { Unreachable, isReachable } from '../reql/http';
 import { isPermissionError } from './session';
 
 /** In place of an interval, for previews and costly comparisons: only new keys and `reload` load them again. */
 export const ON_REQUEST = -1;
 const RETRY_S = 2;
+/** For a poll that the server leaves unanswered while it answers others. It doubles with each one that is missed. */
+const POLL_DEADLINE_S = 8;
 
 /** A failure to load data again. The page still shows what was loaded at `loadedMs`. */
 export class Outdated extends Error {
@@ -21,6 +24,8 @@ export class Outdated extends Error {
   }
 }
 
+class Overdue extends Unreachable {}
+
 const loaders = new Set<{ load: (isAsked: boolean) => void; everyS: number }>();
 
 /** Loads all data of the page again. */
@@ -28,6 +33,26 @@ export function invalidate(): void {
   for (const loader of loaders) if (loader.everyS !== ON_REQUEST) loader.load(false);
 }
 document.addEventListener('visibilitychange', () => document.hidden || invalidate());
+// All parts of a page are marked as old together, and recover together.
+isReachable.subscribe(() => untracked(invalidate));
+
+/** Gives `load` a signal that also aborts it at a deadline. */
+export async function within<T>(
+  deadlineS: number,
+  load: (signal: AbortSignal) => Promise<T>,
+  outer?: AbortSignal,
+): Promise<T> {
+  const late = new AbortController();
+  const timer = setTimeout(
+    () => late.abort(new Overdue(`The server has not answered within ${deadlineS} seconds.`)),
+    1000 * deadlineS,
+  );
+  try {
+    return await load(outer ? AbortSignal.any([outer, late.signal]) : late.signal);
+  } finally {
+    clearTimeout(timer);
+  }
+}
 
 export interface Loaded<T> {
   value: T | undefined;
@@ -47,6 +72,7 @@ export function watch<T>(
     known: { value: T; ms: number } | undefined,
     error: Error | undefined,
     failures = 0,
+    deadlineS = POLL_DEADLINE_S,
     isRunning = false,
     isDue = false; // what is being loaded may predate a change
   const run = async (isAsked: boolean): Promise<void> => {
@@ -58,10 +84,12 @@ export function watch<T>(
     isRunning = true;
     let waitS = everyS;
     try {
-      known = { value: await load(control.signal), ms: Date.now() };
+      const value = await (everyS > 0 ? within(deadlineS, load, control.signal) : load(control.signal));
+      known = { value, ms: Date.now() };
       [error, failures] = [undefined, 0];
     } catch (failure) {
       if (isPermissionError(failure)) known = undefined;
+      if (failure instanceof Overdue) deadlineS *= 2;
       error = known ? new Outdated(failure as Error, known.ms) : (failure as Error);
       waitS = failure instanceof Unreachable ? RETRY_S : everyS * Math.min(2 ** (failures += 1), 4);
     }

@@ -79,6 +79,26 @@ export function setParams(changes: Record<string, string | null>, isCorrection =
   if (openBranch === null) viewedTime.value = next.get('at');
 }
 
+/** Reads an object from a parameter of the URL; undefined if it is malformed. Its fields have the types of `defaults`. */
+export function objectParam<T extends object>(name: string, defaults: T): T | undefined {
+  const typeOf = (value: unknown): string => (Array.isArray(value) ? 'array' : typeof value);
+  try {
+    const given = JSON.parse(query.value.get(name) ?? '{}') as object;
+    const fits = ([field, value]: [string, unknown]): boolean => typeOf(value) === typeOf(defaults[field as keyof T]);
+    return typeOf(given) === 'object' && Object.entries(given).every(fits) ? { ...defaults, ...given } : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Stores the fields that differ from `defaults`, without a new entry in the browser's history. */
+export function setObjectParam<T extends object>(name: string, defaults: T, value: T): void {
+  const changed = Object.entries(value).filter(
+    ([field, one]) => JSON.stringify(one) !== JSON.stringify(defaults[field as keyof T]),
+  );
+  setParams({ [name]: changed.length ? JSON.stringify(Object.fromEntries(changed)) : null }, true);
+}
+
 /** Changes the viewed time and stays on the current page. */
 export const viewAt = (at: string | null, isCorrection = false): void => setParams({ at }, isCorrection);
 

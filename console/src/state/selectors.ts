@@ -37,3 +37,14 @@ export const paramsOf = (...names: string[]): Record<string, string | undefined>
   Object.fromEntries([...query.value].filter(([name, text]) => names.includes(name) && text.trim()));
 
 export const listOf = (text: string): string[] => text.split(/[\s,]+/).filter(Boolean);
+
+/** What is wrong with the text of a selector. The server checks the rest. */
+export function problemOf(name: string, text: string): string | undefined {
+  if (name === 'tables' && text.trim() && !listOf(text).length) return 'Name a table, or clear this field.';
+  try {
+    if (name === 'tags') tagsOf(text);
+    return undefined;
+  } catch (error) {
+    return (error as Error).message;
+  }
+}

@@ -8,15 +8,15 @@ import { r, system } from '../reql/terms';
 import { openBranch } from './branch';
 import { type Loaded, invalidate, watch } from './query';
 import { page } from './route';
-import { fetchNow, isFenced, isLeaderless, isPermissionError, isReachable, session } from './session';
+import { fetchNow, isAdmin, isFenced, isLeaderless, user } from './session';
+import { STATUS_TABLES, mayReadSystem } from './permissions';
 
 const PULSE_S = 3,
-  STATUS_S = 9,
-  FORBIDDEN_S = 60;
+  STATUS_S = 9;
 
 export type Vault = Pick<
   VaultDocument,
-  'id' | 'name' | 'url' | 'pause' | 'retention' | 'key_file' | 'passphrase_file' | 'options_file'
+  'id' | 'name' | 'url' | 'pause' | 'missing' | 'retention' | 'key_file' | 'passphrase_file' | 'options_file'
 > &
   VaultStatus;
 /** The recovery window of `everything`, or of a table whose window is shorter. */
@@ -35,12 +35,8 @@ const NOT_LOADED = { value: undefined, error: undefined, isLoading: true };
 const state = signal<Loaded<ServerStatus>>(NOT_LOADED);
 export const serverStatus = computed(() => state.value.value ?? null);
 /** Why the last poll failed. `serverStatus` is then out of date. */
-export const statusError = computed(() => (isPermissionError(state.value.error) ? undefined : state.value.error));
-
-/** Whether this user may read the `rethinkdb` database; null until that is known. */
-export const canReadSystem = signal<boolean | null>(null);
-const user = computed(() => session.value?.user);
-export const isAdmin = computed(() => user.value === 'admin');
+export const statusError = computed(() => state.value.error);
+export const mayReadStatus = computed(() => mayReadSystem(...STATUS_TABLES));
 export const issues = signal<IssueRow[]>([]);
 /** A server that is down has an issue for each table. */
 export const issueCount = computed(
@@ -49,7 +45,7 @@ export const issueCount = computed(
 
 const all = (name: string) => system(name).coerceTo('array');
 
-async function loadStatus(): Promise<ServerStatus> {
+async function loadStatus(signal: AbortSignal): Promise<ServerStatus> {
   const term = r.expr({
     issues: all('current_issues'),
     vaults: all('vaults').without('options', 'environment'),
@@ -57,18 +53,12 @@ async function loadStatus(): Promise<ServerStatus> {
     engine: system('stats').get(['cluster'])('query_engine'),
   });
   try {
-    const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: IssueRow[] }>(term);
-    canReadSystem.value = true;
+    const { issues: found, ...status } = await fetchNow<ServerStatus & { issues: IssueRow[] }>(term, {}, signal);
     issues.value = found;
     return status;
   } catch (error) {
-    if (isPermissionError(error)) {
-      canReadSystem.value = false;
-      issues.value = [];
-    } else {
-      // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
-      issues.value = await fetchNow<IssueRow[]>(all('current_issues')).catch(() => issues.value);
-    }
+    // Every member lists the issues, even without a leader. If that fails too, the last ones stay next to the error.
+    issues.value = await fetchNow<IssueRow[]>(all('current_issues'), {}, signal).catch(() => issues.value);
     throw error;
   }
 }
@@ -80,26 +70,24 @@ export const loadMembers = (signal: AbortSignal): Promise<MemberRow[]> =>
 export type Pulse = ActivityRevision;
 let revision: string | undefined;
 
-export async function readPulse(): Promise<Pulse> {
-  const pulse = await fetchNow<Pulse>(system('activity').get('revision'));
+export async function readPulse(signal?: AbortSignal): Promise<Pulse> {
+  const pulse = await fetchNow<Pulse>(system('activity').get('revision'), {}, signal);
   const isNews = revision !== undefined && revision !== pulse.revision;
   revision = pulse.revision;
   if (isNews) invalidate();
   return pulse;
 }
 
-const statusS = computed(() =>
-  canReadSystem.value === false ? FORBIDDEN_S : page.value === 'overview' ? PULSE_S : STATUS_S,
-);
+const statusS = computed(() => (page.value === 'overview' ? PULSE_S : STATUS_S));
 
 effect(() => {
-  void user.value;
+  void [user.value, mayReadStatus.value];
   state.value = NOT_LOADED;
-  canReadSystem.value = null;
+
   issues.value = [];
 });
 effect(() => {
-  if (!user.value || openBranch !== null) return undefined;
+  if (!user.value || !mayReadStatus.value || openBranch !== null) return undefined;
   const everyS = statusS.value;
   return untracked(() => watch(loadStatus, everyS, next => next.isLoading || (state.value = next))).stop;
 });
@@ -108,8 +96,6 @@ effect(() => {
   if (isAdmin.value && openBranch === null) return untracked(() => watch(readPulse, PULSE_S, () => undefined)).stop;
   return undefined;
 });
-// All parts of a page are marked as old together, and recover together.
-isReachable.subscribe(() => invalidate());
 effect(() => {
   isLeaderless.value = issues.value.some(issue => issue.type === 'cluster_unavailable');
 });
@@ -117,13 +103,19 @@ effect(() => {
 /** Whether the server cannot use a vault's location, so that its inventory is unknown or out of date. */
 export const isUnavailable = ({ state }: Vault): boolean => state === 'unavailable' || state === 'refused';
 
+/** The start of a vault's recovery window. While the vault lags, as when it is paused, a new base backup is a range of
+ *  its own. That does not shorten the window, because the log between them is still going to be archived. */
+export function earliestMs(vault: Vault): number | undefined {
+  const ranges = isUnavailable(vault) ? [] : (vault.inventory?.ranges ?? []);
+  const reached = ranges.findLast(range => range.first_index <= (vault.shipped_index ?? -1) && !vault.missing);
+  return (reached ?? ranges.at(-1))?.first_ms;
+}
+
 /** The start of the vaults' recovery window, and the vaults that continue it; null if none has a base backup. */
 export const recoveryWindow = computed(() => {
-  const vaults = (serverStatus.value?.vaults ?? []).filter(
-    vault => !isUnavailable(vault) && vault.inventory?.ranges.length,
-  );
+  const vaults = (serverStatus.value?.vaults ?? []).filter(vault => earliestMs(vault) !== undefined);
   if (!vaults.length) return null;
-  const since = Math.min(...vaults.map(vault => vault.inventory!.ranges.at(-1)!.first_ms));
+  const since = Math.min(...vaults.map(vault => earliestMs(vault)!));
   return { since, archiving: vaults.filter(vault => vault.state === 'ok' && vault.gap !== null) };
 });
 

@@ -1,6 +1,7 @@
 // The login session, and helpers that run queries in it.
-import { signal } from '@preact/signals';
-import { Connection, LoggedOut, QueryError, Unreachable, send, setToken } from '../reql/connection';
+import { computed, signal } from '@preact/signals';
+import { Connection, QueryError } from '../reql/connection';
+import { LoggedOut, type Patience, Unreachable, send, setToken } from '../reql/http';
 import type { SessionState } from '../reql/rows';
 import { type Raw, type Term, writes } from '../reql/terms';
 import { viewedTime } from './route';
@@ -8,7 +9,8 @@ import { viewedTime } from './route';
 /** Whether the cluster is demoted or replaced, which every page then shows. */
 export const isFenced = signal(false);
 export const session = signal<SessionState | null>(null);
-export const isReachable = signal(true);
+export const user = computed(() => session.value?.user);
+export const isAdmin = computed(() => user.value === 'admin');
 /** Whether the server last reported that its cluster has no leader. */
 export const isLeaderless = signal(false);
 export const connection = new Connection();
@@ -23,10 +25,10 @@ export async function loadSession(): Promise<void> {
 }
 
 /** Logs in. Returns the error message on failure. */
-export async function logIn(user: string, password: string): Promise<string | undefined> {
+export async function logIn(name: string, password: string): Promise<string | undefined> {
   try {
     await connection.close().catch(() => undefined); // only the previous user may close it
-    const response = await send('/session', { method: 'POST', body: JSON.stringify({ user, password }) });
+    const response = await send('/session', { method: 'POST', body: JSON.stringify({ user: name, password }) });
     if (!response.ok) return (await response.text()).trim();
     setSession(await response.json());
     return undefined;
@@ -40,28 +42,27 @@ export async function logOut(): Promise<void> {
   setSession(await (await send('/session', { method: 'DELETE' })).json());
 }
 
-/** Updates the session and reachability after a failed request, and returns the error. */
+/** Updates the session after a failed request, and returns the error. */
 export function trackError(error: unknown): Error {
   if (error instanceof LoggedOut) loadSession().catch(() => undefined);
-  if (error instanceof Unreachable) isReachable.value = false;
+
   return error as Error;
 }
 
 /** Runs a query that only reads, on the current data, and returns its complete result. */
 export async function fetchNow<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
   if (writes(term.raw)) throw new TypeError('Only an action may write.');
-  return runQuery(term, options, signal);
+  return runQuery(term, options, { signal });
 }
 
-/** Runs any query. It is for `actions` and `jobs`, and for the probes of `permissions`, which change nothing. */
-export async function runQuery<T>(term: Term, options: Record<string, Raw> = {}, signal?: AbortSignal): Promise<T> {
+/** Runs any query. It is for `actions` and `jobs`. */
+export async function runQuery<T>(term: Term, options: Record<string, Raw> = {}, patience: Patience = {}): Promise<T> {
   try {
-    let response = await connection.start(term, options, signal);
-    isReachable.value = true;
+    let response = await connection.start(term, options, patience);
     if (response.isValue) return response.items[0] as T;
     const items = response.items;
     while (response.isPartial) {
-      response = await connection.next(response.token, signal);
+      response = await connection.next(response.token, patience.signal);
       for (const item of response.items) items.push(item);
     }
     return items as T;
@@ -78,7 +79,7 @@ export async function* batchesOf(
 ): AsyncGenerator<unknown[]> {
   let open = 0;
   try {
-    let response = await connection.start(term, options, signal, token => (open = token));
+    let response = await connection.start(term, options, { signal, onToken: token => (open = token) });
     while (response.isPartial) {
       yield response.items;
       response = await connection.next(open, signal);
@@ -88,7 +89,7 @@ export async function* batchesOf(
   } catch (error) {
     throw trackError(error);
   } finally {
-    if (open) connection.stop(open).catch(() => undefined); // it may have ended already
+    if (open) connection.stop(open);
   }
 }
 

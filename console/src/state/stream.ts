@@ -1,6 +1,7 @@
 // A hook that fetches a query's rows in batches, on demand.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import type { QueryResponse } from '../reql/connection';
+import { Unreachable, isReachable } from '../reql/http';
 import type { Raw, Term } from '../reql/terms';
 import { browseOptions, viewOptions, connection, trackError } from './session';
 
@@ -17,8 +18,12 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
   });
   const [readMs, setReadMs] = useState<number>();
   const open = useRef({ token: 0, isFetching: false });
+  const [attempt, setAttempt] = useState(0);
+  useEffect(() => {
+    if (state.error instanceof Unreachable && isReachable.value) setAttempt(attempt + 1);
+  }, [isReachable.value]);
   const stop = (): void => {
-    if (open.current.token) connection.stop(open.current.token).catch(() => undefined);
+    if (open.current.token) connection.stop(open.current.token);
     open.current.token = 0;
   };
   useEffect(() => {
@@ -27,11 +32,11 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
     const options = { max_batch_rows: BATCH, first_batch_scaledown_factor: 1, ...viewOptions(), ...browseOptions() };
     // Async, so that a build error rejects. With the token, a query can be stopped before its first response.
     const start = async (): Promise<QueryResponse> =>
-      connection.start(make(), { ...options, ...runOptions }, undefined, token => (mine.token = token));
+      connection.start(make(), { ...options, ...runOptions }, { onToken: token => (mine.token = token) });
     start().then(
       response => {
         if (mine !== open.current) {
-          if (response.isPartial) connection.stop(response.token).catch(() => undefined);
+          if (response.isPartial) connection.stop(response.token);
           return;
         }
         mine.isFetching = false;
@@ -42,12 +47,12 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
       },
       error => {
         if (mine !== open.current) return;
-        setShown({ rows: [], shownFor: key });
+        if (!(error instanceof Unreachable)) setShown({ rows: [], shownFor: key });
         setState({ error: trackError(error), isLoading: false, isOver: true });
       },
     );
     return stop;
-  }, [key]);
+  }, [key, attempt]);
   const more = (): void => {
     const now = open.current;
     if (!now.token || now.isFetching) return;
@@ -60,14 +65,17 @@ export function useStream(make: () => Term, key: string, runOptions: Record<stri
         setRows(old => [...old, ...response.items]);
         setState({ isLoading: false, isOver: !response.isPartial });
       },
-      () => {
+      failure => {
         now.isFetching = false;
         now.token = 0;
         if (now === open.current)
           setState({
             isLoading: false,
             isOver: false,
-            error: new Error('The cursor has expired. Press "Reload" to read the documents again.'),
+            error:
+              failure instanceof Unreachable
+                ? failure
+                : new Error('The cursor has expired. Press "Reload" to read the documents again.'),
           });
       },
     );

@@ -16,10 +16,12 @@ export function dismissToast(id: number): void {
   toasts.value = toasts.value.filter(one => one.id !== id);
 }
 
-export function notify(text: string, label?: string, action?: Action): void {
+/** Returns the toast's ID. */
+export function notify(text: string, label?: string, action?: Action): number {
   const id = (lastId += 1);
   toasts.value = [...toasts.value.slice(-2), { id, text, offer: label && action ? { label, action } : undefined }];
   setTimeout(() => dismissToast(id), 10_000);
+  return id;
 }
 
-export const notifyError = (failure: unknown): void => notify((failure as Error).message);
+export const notifyError = (failure: unknown): void => void notify((failure as Error).message);

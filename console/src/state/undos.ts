@@ -1,5 +1,6 @@
 // Undo jobs: their result types, and which queries have been undone.
 import { computed, signal } from '@preact/signals';
+import { msOf } from '../format';
 import type { ConflictPage, UndoJob } from '../reql/rows';
 import { r, system } from '../reql/terms';
 import { fetchNow } from './session';
@@ -11,16 +12,17 @@ type Done = Pick<
   UndoJob,
   'id' | 'state' | 'queries' | 'undo' | 'requested_by' | 'finished' | 'since' | 'until' | 'address'
 > &
-  Pick<UndoJob, 'tables' | 'keys' | 'only_fields' | 'ignore_fields' | 'where' | 'tags'>;
+  Pick<UndoJob, 'user' | 'tables' | 'keys' | 'only_fields' | 'ignore_fields' | 'where' | 'tags'>;
 
 const isPartial = (undo: Done): boolean =>
   [undo.tables, undo.keys, undo.only_fields, undo.ignore_fields].some(list => list.length) ||
   (undo.queries.length > 0 && Boolean(undo.since ?? undo.until ?? undo.address ?? undo.where ?? undo.tags));
 
 /** Successful undos that covered their queries completely, newest first. */
-export const done = signal<Done[]>([]);
+const done = signal<Done[]>([]);
 
-const undoIds = signal(new Set<Done['undo']>()); // also those of partial and failed undos
+/** By the ID of their own writes, also partial and failed ones. */
+const undos = signal(new Map<Done['undo'], Done>());
 
 export async function loadUndos(): Promise<void> {
   const found = await fetchNow<Done[]>(
@@ -40,22 +42,53 @@ export async function loadUndos(): Promise<void> {
         'since',
         'until',
         'address',
+        'user',
         'where',
         'tags',
       )
       .orderBy(r.desc('finished')),
   );
-  undoIds.value = new Set(found.map(one => one.undo));
+  undos.value = new Map(found.map(one => [one.undo, one]));
   done.value = found.filter(one => one.state === 'successful' && !isPartial(one));
 }
 
-/** Maps each undone query to its undo. An undo that was itself undone does not count. */
-export const undoneQueries = computed<Map<string, Done>>(() => {
-  const found = new Map<string, Done>();
-  for (const one of done.value)
-    if (one.undo === null || !found.has(one.undo)) for (const query of one.queries) found.set(query, one);
-  return found;
-});
+/** The undos that have not been undone themselves. */
+const standing = computed(() =>
+  done.value.reduce<Done[]>(
+    (newer, one) => (newer.some(({ queries }) => queries.includes(one.undo!)) ? newer : [...newer, one]),
+    [],
+  ),
+);
+
+interface Write {
+  query: string;
+  time: string;
+  until?: string;
+  user: string;
+  address: string;
+  tags?: Record<string, string> | undefined;
+}
+
+/** Whether an undo has selected a write by its tags. */
+function coversByTags(undo: Done, { time, until = time, user, address, tags }: Write): boolean {
+  const selected = Object.entries(undo.tags ?? {});
+  return (
+    selected.length > 0 &&
+    !undo.where &&
+    selected.every(([name, value]) => tags?.[name] === value) &&
+    (undo.user ?? user) === user &&
+    (undo.address ?? address) === address &&
+    !(Date.parse(time) < Math.round(msOf(undo.since))) &&
+    Date.parse(until) <= Math.round(msOf(undo.until ?? undo.finished))
+  );
+}
+
+/** The undo that has reverted a write, if any. */
+export const undoOf = (write: Write): Done | undefined =>
+  standing.value.find(undo => undo.queries.includes(write.query) || coversByTags(undo, write));
+
+/** The tags by which an undo selected its writes. The log has only their names, which an erasure need not remove. */
+export const selectedTags = (query: string): Done['tags'] => undos.value.get(query)?.tags;
 
 /** All conflicts of an undo with `keep_conflicts`, as JSON Lines. */
 export async function conflictLines(id: string): Promise<string[]> {
@@ -71,4 +104,4 @@ export async function conflictLines(id: string): Promise<string[]> {
   return lines;
 }
 
-export const isUndo = (query: string): boolean => undoIds.value.has(query);
+export const isUndo = (query: string): boolean => undos.value.has(query);

@@ -41,3 +41,7 @@ export function describeCounts({
 /** The client's address, or the number of addresses; empty if unknown. */
 export const describeAddresses = ({ address, addresses = 1 }: { address: string; addresses?: number }): string =>
   addresses > 1 ? `${count(addresses)} addresses` : address;
+
+/** Whether the server has logged a write for an erasure, such as "erase 50 keys in shop.users". */
+export const isErasure = ({ text }: { text: string }): boolean =>
+  /^erase ([\d,]+ keys? in|the dropped rows of) \S+$/.test(text);

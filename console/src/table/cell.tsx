@@ -3,19 +3,30 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { Message } from '../components/message';
 import { formatCompared } from '../format';
 import { type Action, useAction } from '../state/actions';
-import { ConcurrentChange, type DocumentRef, type Row, setField, valueOf, toCellText } from '../state/documents';
+import {
+  ConcurrentChange,
+  type DocumentRef,
+  type Row,
+  kindOf,
+  saveDocument,
+  valueOf,
+  toCellText,
+} from '../state/documents';
 import { notify } from '../state/toasts';
 
 export function CellEditor({
   docRef,
   name,
   value,
+  column,
   onClose,
   onSaved,
 }: {
   docRef: DocumentRef;
   name: string;
   value: unknown;
+  /** The values of this field in the loaded documents. */
+  column: () => unknown[];
   onClose: () => void;
   onSaved: (row: Row) => void;
 }) {
@@ -36,10 +47,15 @@ export function CellEditor({
     onClose();
   };
   const write: Action = async writer => {
-    const row = await setField(writer, docRef, name, seen, valueOf(text, value));
-    onSaved(row);
+    const next = valueOf(text, value, column());
+    const only = (one: unknown): Row => (one === undefined ? {} : { [name]: one });
+    const { row, undo } = await saveDocument(writer, docRef, only(seen), only(next));
+    onSaved(row!);
     leave();
-    notify(`Saved ${name}.`, 'Undo', later => setField(later, docRef, name, row[name], seen).then(onSaved));
+    const type = value !== undefined && kindOf(value) === kindOf(next) ? '' : ` as ${kindOf(next)}`;
+    notify(next === undefined ? `Removed ${name}.` : `Saved ${name}${type}.`, 'Undo', async later =>
+      onSaved((await undo(later))!),
+    );
   };
   const save = (): void => {
     if (isLeft.current) return;

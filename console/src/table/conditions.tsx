@@ -1,5 +1,5 @@
 // The rows of a filter with several conditions.
-import { Choice } from '../components/controls';
+import { Choice, Field } from '../components/form';
 import { Icon } from '../components/icons';
 import { type Condition, type Conditions, OPERATORS, type Operator, needsValue } from './filter';
 
@@ -21,14 +21,20 @@ export function ConditionRows({
     <div class="stack tight conditions" role="group" aria-label="Conditions">
       {list.map(({ field, operator, text }, at) => (
         <div class="row condition" key={at}>
-          <input
-            aria-label="Field"
-            placeholder="field"
-            list="field-names"
-            spellcheck={false}
-            value={field}
-            onInput={event => change(at, { field: event.currentTarget.value })}
-          />
+          <Field
+            label="Field"
+            isBare
+            problem={!field && (text || !needsValue(operator)) ? 'Not applied without a field.' : undefined}
+          >
+            <input
+              aria-label="Field"
+              placeholder="field"
+              list="field-names"
+              spellcheck={false}
+              value={field}
+              onInput={event => change(at, { field: event.currentTarget.value })}
+            />
+          </Field>
           <select
             aria-label="Operator"
             value={operator}
@@ -40,14 +46,20 @@ export function ConditionRows({
               </option>
             ))}
           </select>
-          <input
-            aria-label="Value"
-            placeholder={needsValue(operator) ? 'value or date' : ''}
-            spellcheck={false}
-            disabled={!needsValue(operator)}
-            value={text}
-            onInput={event => change(at, { text: event.currentTarget.value })}
-          />
+          <Field
+            label="Value"
+            isBare
+            problem={field && !text && needsValue(operator) ? 'Not applied without a value.' : undefined}
+          >
+            <input
+              aria-label="Value"
+              placeholder={needsValue(operator) ? 'value or date' : ''}
+              spellcheck={false}
+              disabled={!needsValue(operator)}
+              value={text}
+              onInput={event => change(at, { text: event.currentTarget.value })}
+            />
+          </Field>
           <button
             class="button plain icon"
             aria-label="Remove this condition"

@@ -1,25 +1,26 @@
 // The Documents tab of a table: filter, grid and insert dialog.
-import { useLayoutEffect, useRef, useState } from 'preact/hooks';
+import { useLayoutEffect, useMemo, useRef, useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
 import { count, formatTime, plural } from '../format';
-import { Dialog, Empty } from '../components/controls';
-import { DocumentEditor } from '../components/document_editor';
+import { Empty } from '../components/controls';
+import { useForm } from '../components/form';
 import { endedJobs } from '../state/jobs';
-import { parseEdited } from '../state/syntax_error';
+
 import { Drawer } from '../components/drawer';
 import { ExportDialog } from '../components/export';
 import { type Editing, Grid } from '../components/grid';
 import { Icon } from '../components/icons';
 import { type Term, r } from '../reql/terms';
-import { type Row, fitsLine } from '../state/documents';
+import { type Row, distinctBy, fitsLine } from '../state/documents';
 import { useQuery } from '../state/query';
 import { viewedTime, setParams, query } from '../state/route';
-import type { Permissions } from '../state/permissions';
+import { may } from '../state/permissions';
 import type { TableName } from '../state/catalog';
 import { isLeaderless } from '../state/session';
 import { useStream } from '../state/stream';
 import { CellEditor } from './cell';
 import { ConditionRows } from './conditions';
+import { InsertDialog } from './insert';
 import { definitionOf, loadIndexes } from './index_status';
 import { type Conditions, filtered, isInIndexOrder, parseConditions, sorted } from './filter';
 
@@ -53,13 +54,11 @@ export function Documents({
   table,
   known,
   primaryKey,
-  permissions,
 }: {
   db: string;
   table: string;
   known: TableName;
   primaryKey: string;
-  permissions: Permissions;
 }) {
   const fields = useRef(new Set<string>()).current;
   const {
@@ -75,7 +74,9 @@ export function Documents({
   const isDown = order === 'down';
   const [value, setValue] = useState(requested);
   const opened = keyIn(doc);
-  const [draft, setDraft] = useState<string>();
+  const [isInserting, setInserting] = useState(false);
+  const form = useForm();
+  const mayWrite = viewedTime.value === null && may('write', db, table);
   const [round, setRound] = useState(0);
   // Layout effects cancel the previous timer at once. One that fired after the next edit would overwrite that edit.
   useLayoutEffect(() => {
@@ -105,18 +106,33 @@ export function Documents({
     if (!filter.conditions) throw new Error('The conditions in this URL are malformed.');
     return filtered(source, primaryKey, { ...filter, conditions: filter.conditions });
   };
-  const { rows, readMs, isStale, error, isLoading, put, ...stream } = useStream(
+  const {
+    rows: read,
+    readMs,
+    isStale,
+    error,
+    isLoading,
+    put,
+    ...stream
+  } = useStream(
     () => (sort === undefined ? selection() : sorted(selection(), primaryKey, filter).limit(limit)),
     JSON.stringify([listKey, limit, viewedTime.value, isLeaderless.value, round, endedJobs.value]),
     sort === undefined ? {} : ANY_TABLE_SIZE,
   );
-  const isAtLimit = sort !== undefined && stream.isOver && (isStale || rows.length === limit);
+  const rows = useMemo(() => distinctBy(primaryKey, read), [read]);
+  const isAtLimit = sort !== undefined && stream.isOver && (isStale || read.length === limit);
   const isOver = stream.isOver && !isAtLimit;
   const more = isAtLimit && !isStale ? () => setGrown({ listKey, limit: limit + SORTED_ROWS }) : stream.more;
   const exportsInOrder = sort === undefined || (isOver ? rows.length : (known.rows ?? Infinity)) <= MAX_SORTED_EXPORT;
   for (const row of rows.slice(0, SAMPLE)) for (const name of Object.keys(row as Row)) fields.add(name);
-  const indexes = [primaryKey, ...known.indexes];
+
   const statuses = useQuery(signal => loadIndexes(db, table, signal), [db, table, known.indexes, viewedTime.value]);
+  const indexes = [
+    primaryKey,
+    ...known.indexes.filter(name => !statuses.value?.some(one => one.index === name && one.geo)),
+  ];
+  /** An index omits the documents that have no value for it. */
+  const inIndex = by.isIndex && by.by !== primaryKey && requested === '' ? ` in the index ${by.by}` : '';
   const definitions = new Map(statuses.value?.map(one => [one.index, definitionOf(one)]));
   /** Whether an index has exactly the values of the field of the same name. */
   const coversField = (name: string): boolean => name === primaryKey || definitions.get(name) === name;
@@ -134,6 +150,7 @@ export function Documents({
         docRef={{ db, table, key: keyOf(row) }}
         name={name}
         value={(row as Row)[name]}
+        column={() => rows.map(one => (one as Row)[name])}
         onClose={close}
         onSaved={saved => put(saved, one => isSame(keyOf(one), keyOf(saved)))}
       />
@@ -200,29 +217,33 @@ export function Documents({
             : isLoading
               ? 'Reading …'
               : isOver
-                ? plural(rows.length, 'document')
-                : requested === '' && !where && known.rows
+                ? plural(rows.length, 'document') + inIndex
+                : requested === '' && !where && !inIndex && known.rows
                   ? `${count(rows.length)} read of ${count(known.rows)}`
                   : `the first ${count(rows.length)}`}
         </span>
         <div class="row wrap actions">
-          {readMs && !error && viewedTime.value === null && <span class="muted">as of {formatTime(readMs, true)}</span>}
+          {readMs && (!error || rows.length > 0) && viewedTime.value === null && (
+            <span class="muted">as of {formatTime(readMs, true)}</span>
+          )}
           <button class="button" onClick={changed}>
             Reload
           </button>
-          <button class="button" disabled={error !== undefined} onClick={() => setDownloading(true)}>
+          <button class="button" disabled={error !== undefined || !form.isValid} onClick={() => setDownloading(true)}>
             <Icon name="down" size={16} />
             Export
           </button>
-          {viewedTime.value === null && permissions.canWrite && (
-            <button class="button" onClick={() => setDraft(`{\n  \n}`)}>
+          {mayWrite && (
+            <button class="button" onClick={() => setInserting(true)}>
               <Icon name="plus" size={16} />
               Document
             </button>
           )}
         </div>
       </div>
-      <ConditionRows value={conditions} fields={[...fields]} onChange={setConditions} />
+      <div class="contents" {...form.props}>
+        <ConditionRows value={conditions} fields={[...fields]} onChange={setConditions} />
+      </div>
       <ErrorMessage error={error} />
       {isOver && !rows.length && !error ? (
         <Empty title={requested || where ? 'No matching documents' : 'No documents'}>
@@ -244,25 +265,27 @@ export function Documents({
           label={`Documents of ${table}`}
           rows={rows}
           primaryKey={primaryKey}
-          isStale={isStale}
+          isStale={isStale || error !== undefined}
           onEnd={more}
           sorting={{
             column: sortedBy,
             isDown,
             onSort: name => setParams({ sort: name, order: name === sortedBy && !isDown ? 'down' : null }),
           }}
-          editing={viewedTime.value === null && permissions.canWrite ? editing : undefined}
+          editing={mayWrite ? editing : undefined}
           onOpen={row => setParams({ doc: JSON.stringify(keyOf(row)) })}
         />
       )}
       {isDownloading && (
         <ExportDialog
           name={`${db}.${table}`}
+          primaryKey={primaryKey}
           rows={() => (exportsInOrder ? sorted(selection(), primaryKey, filter) : selection())}
           onClose={() => setDownloading(false)}
         >
           <p>
             Downloads all {requested || where ? 'matching ' : ''}documents of {db}.{table}
+            {inIndex}
             {exportsInOrder ? '' : ', unsorted'}.
           </p>
         </ExportDialog>
@@ -270,19 +293,14 @@ export function Documents({
       {opened && (
         <Drawer docRef={{ db, table, key: opened.key }} onClose={() => setParams({ doc: null })} onChanged={changed} />
       )}
-      {draft !== undefined && (
-        <Dialog
-          title={`New document in ${table}`}
-          isWide
-          action="Insert"
-          onClose={() => setDraft(undefined)}
-          onAction={writer => writer.write(source.insert(parseEdited(draft, true))).finally(changed)}
-        >
-          <DocumentEditor text={draft} onChange={setDraft} />
-          <p class="muted">
-            A document without <code>{primaryKey}</code> gets a random one.
-          </p>
-        </Dialog>
+      {isInserting && (
+        <InsertDialog
+          name={table}
+          table={source}
+          primaryKey={primaryKey}
+          onClose={() => setInserting(false)}
+          onInserted={changed}
+        />
       )}
     </>
   );

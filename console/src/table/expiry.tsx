@@ -1,7 +1,8 @@
 // The row expiry of a table, in its Settings tab.
 import { useState } from 'preact/hooks';
 import { ActionButton } from '../components/action';
-import { Dialog, Field, Pill } from '../components/controls';
+import { Confirm, Dialog, Pill } from '../components/controls';
+import { SelectField } from '../components/form';
 import { ErrorMessage } from '../components/message';
 import { plural } from '../format';
 import type { ExpiryConfig } from '../reql/rows';
@@ -44,6 +45,12 @@ export function Expiry({
   const [index, setIndex] = useState(
     query.value.get('expiry') === 'resume' && expiry?.paused ? expiry.index : undefined,
   ); // while the dialog is open
+  const { value: timeless } = useQuery(
+    async signal =>
+      expiry &&
+      fetchNow<number | null>(r.db(db).table(table).status()('never_expiring_rows').default(null), {}, signal),
+    [db, table, expiry?.index],
+  );
   const save =
     (next: ExpiryConfig | null): Action =>
     writer =>
@@ -51,7 +58,15 @@ export function Expiry({
   return (
     <section class="card c12 stack expiry">
       <header class="row wrap apart">
-        <h2>Row expiry {expiry && (expiry.paused ? <Pill>paused</Pill> : <Pill tone="good">running</Pill>)}</h2>
+        <h2>
+          Row expiry{' '}
+          {expiry &&
+            (expiry.paused ? (
+              <Pill>paused</Pill>
+            ) : (
+              <Pill tone={timeless ? 'bad' : 'good'}>running{timeless ? ', but not for all rows' : ''}</Pill>
+            ))}
+        </h2>
         <div class="row wrap">
           {expiry && !expiry.paused ? (
             <ActionButton name="pause" action={save({ ...expiry, paused: true })}>
@@ -68,9 +83,15 @@ export function Expiry({
             </button>
           )}
           {expiry && (
-            <ActionButton class="button danger" name="remove" action={save(null)}>
-              Remove
-            </ActionButton>
+            <Confirm
+              class="button danger"
+              name="remove"
+              title={`Remove the row expiry of ${table}?`}
+              action="Remove"
+              onAction={save(null)}
+            >
+              <p>Rows are then kept after their time has passed.</p>
+            </Confirm>
           )}
         </div>
       </header>
@@ -81,27 +102,30 @@ export function Expiry({
       ) : (
         <p class="muted">Deletes each row when its time has passed. It needs an index of those times.</p>
       )}
+      {!!timeless && (
+        <p class="bad" role="alert">
+          At least {plural(timeless, 'row')} will never expire, because the index has a number or a string in place of a
+          time.
+        </p>
+      )}
       {index !== undefined && (
         <Dialog
           title={`Expire rows of ${table}?`}
           action={expiry ? 'Resume' : 'Start'}
-          isReady={index !== ''}
+
           onClose={() => {
             setIndex(undefined);
             setParams({ expiry: null });
           }}
           onAction={save({ index, paused: false })}
         >
-          <Field label="Index of the expiry times">
-            <select value={index} onChange={event => setIndex(event.currentTarget.value)}>
-              <option value="" disabled>
-                Choose an index
-              </option>
-              {indexes.map(name => (
-                <option key={name}>{name}</option>
-              ))}
-            </select>
-          </Field>
+          <SelectField
+            label="Index of the expiry times"
+            prompt="Choose an index"
+            options={indexes}
+            value={index}
+            onChange={setIndex}
+          />
           {index !== '' && <DueRows key={index} db={db} table={table} index={index} />}
         </Dialog>
       )}

@@ -39,6 +39,8 @@ export interface Filter {
 }
 
 const MAX_EPOCH_S = 1e13;
+/** Sorts after the rest of any date string, so that "2026-03-01" as an upper bound includes "2026-03-01T12:00". */
+const LAST = '~';
 
 export const needsValue = (operator: Operator): boolean => operator !== 'exists' && operator !== 'missing';
 
@@ -119,11 +121,11 @@ function satisfies(value: Term, operator: Operator, text: string): Term {
     return r.or(
       ...(operator === 'eq' ? candidatesOf(text) : [valueOf(text)]).map(other => compare(value, operator, other)),
     );
-  const asTime =
+  const within = (first: unknown, last: unknown): Term =>
     operator === 'eq'
-      ? compare(value, 'ge', valueOf(text)).and(value.le(endOf(text)))
-      : compare(value, operator, operator === 'le' || operator === 'gt' ? endOf(text) : valueOf(text));
-  return asTime.or(compare(value, operator, text).and(value.match('^\\d{4}-\\d\\d-\\d\\d')));
+      ? compare(value, 'ge', first).and(value.le(last))
+      : compare(value, operator, operator === 'le' || operator === 'gt' ? last : first);
+  return within(valueOf(text), endOf(text)).or(within(text, text + LAST).and(value.match('^\\d{4}-\\d\\d-\\d\\d')));
 }
 
 /** Matches no document that lacks the field, except with `missing` and `ne`. */
@@ -147,12 +149,17 @@ function searched(source: Term, primaryKey: string, { by, isIndex, text, sort, i
       if (!range) return satisfies(row(by), 'contains', text);
       return r.and(!range[0] || satisfies(row(by), 'ge', range[0]), !range[1] || satisfies(row(by), 'le', range[1]));
     });
-  const between = (from: string, to: string): Term => {
+  const between = (low: unknown, high: unknown): Term =>
+    ordered(source.between(low, high, { index, rightBound: 'closed' }));
+  const [from, to] = range ?? (parseTime(text) ? [text, text] : []);
+  if (from !== undefined && to !== undefined) {
     const [lowest, highest] = limitsOf(valueOf(from || to));
-    return source.between(from ? valueOf(from) : lowest, to ? endOf(to) : highest, { index, rightBound: 'closed' });
-  };
-  if (range) return ordered(between(...range));
-  if (parseTime(text)) return between(text, text).union(source.getAll(text, { index }));
+    const values = between(from ? valueOf(from) : lowest, to ? endOf(to) : highest);
+    if (![from, to].every(bound => !bound || parseTime(bound))) return values;
+    // A date also stands for the strings that spell it. In an index, they come after the times.
+    const strings = between(from || '0000', (to || '9999') + LAST);
+    return r.union(...(isDown ? [strings, values] : [values, strings]), { interleave: false });
+  }
   return source.getAll(...candidatesOf(text).filter(key => key !== null), { index });
 }
 
@@ -160,7 +167,7 @@ function searched(source: Term, primaryKey: string, { by, isIndex, text, sort, i
 export const sorted = (rows: Term, primaryKey: string, { sort, isDown }: Pick<Filter, 'sort' | 'isDown'>): Term =>
   sort === undefined ? rows : rows.orderBy(...[sort, primaryKey].map(name => (isDown ? r.desc(name) : name)));
 
-/** Conditions that are still being typed are ignored. */
+/** Conditions that are still being typed are left out, and their fields say so. */
 export function filtered(source: Term, primaryKey: string, filter: Filter): Term {
   const { match, list } = filter.conditions;
   const complete = list.filter(({ field, operator, text }) => field !== '' && (text !== '' || !needsValue(operator)));

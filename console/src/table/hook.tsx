@@ -1,7 +1,7 @@
 // Shows and edits the write hook of a table.
 import { useRef, useState } from 'preact/hooks';
 import type { FunctionField } from '../explore/code';
-import { Dialog } from '../components/controls';
+import { Confirm, Dialog } from '../components/controls';
 import { lazy } from '../components/lazy';
 import { type Term, r } from '../reql/terms';
 
@@ -16,7 +16,7 @@ const EXAMPLE = `(context, before, after) =>
 const bodyOf = (query: string): string => query.replace(/^setWriteHook\(/, '').replace(/\)$/, '');
 
 export function WriteHook({ db, table, query }: { db: string; table: string; query: string | undefined }) {
-  const [dialog, setDialog] = useState<'write' | 'remove'>();
+  const [isEditing, setEditing] = useState(false);
   const field = useRef<FunctionField>(null);
   const source: Term = r.db(db).table(table);
   return (
@@ -24,13 +24,17 @@ export function WriteHook({ db, table, query }: { db: string; table: string; que
       <header class="row wrap apart">
         <h2>Write hook</h2>
         <div class="row">
-          <button class="button" onClick={() => setDialog('write')}>
+          <button class="button" onClick={() => setEditing(true)}>
             {query ? 'Edit' : 'Add a hook'}
           </button>
           {query && (
-            <button class="button plain danger" onClick={() => setDialog('remove')}>
-              Remove
-            </button>
+            <Confirm
+              title={`Remove the write hook of ${table}?`}
+              action="Remove"
+              onAction={writer => writer.write(source.setWriteHook(null))}
+            >
+              <p>Documents are then stored as they are written.</p>
+            </Confirm>
           )}
         </div>
       </header>
@@ -39,12 +43,12 @@ export function WriteHook({ db, table, query }: { db: string; table: string; que
       ) : (
         <p class="muted">None. A write hook is a function that can change or refuse every write to this table.</p>
       )}
-      {dialog === 'write' && (
+      {isEditing && (
         <Dialog
           title={`Write hook of ${table}`}
           isWide
           action="Save"
-          onClose={() => setDialog(undefined)}
+          onClose={() => setEditing(false)}
           onAction={async writer => writer.write(source.setWriteHook(await field.current!.read()))}
         >
           <p>
@@ -52,17 +56,6 @@ export function WriteHook({ db, table, query }: { db: string; table: string; que
             is stored. <code>r.error('…')</code> refuses the write.
           </p>
           <Code label="Write hook" text={query ? bodyOf(query) : EXAMPLE} field={field} />
-        </Dialog>
-      )}
-      {dialog === 'remove' && (
-        <Dialog
-          title={`Remove the write hook of ${table}?`}
-          isDestructive
-          action="Remove"
-          onClose={() => setDialog(undefined)}
-          onAction={writer => writer.write(source.setWriteHook(null))}
-        >
-          <p>Documents are then stored as they are written.</p>
         </Dialog>
       )}
     </>

@@ -1,25 +1,15 @@
 // The Indexes tab of a table: list, build progress, create and drop.
-import { useEffect, useRef, useState } from 'preact/hooks';
+import { useEffect, useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
-import type { FunctionField } from '../explore/code';
-import { Choice, Dialog, Empty, Field, Meter, Pill } from '../components/controls';
+
+import { Confirm, Empty, Meter, Pill } from '../components/controls';
 import { Icon } from '../components/icons';
-import { lazy } from '../components/lazy';
-import { type Term, r } from '../reql/terms';
+
+import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { viewedTime } from '../state/route';
+import { NewIndex, ToggleUnique } from './index_dialogs';
 import { type IndexStatus, definitionOf, loadIndexes } from './index_status';
-
-interface Draft {
-  name: string;
-  by: 'field' | 'function';
-  field: string;
-  multi: boolean;
-  geo: boolean;
-  unique: boolean;
-}
-
-const Code = lazy(() => import('../explore/code'));
 
 export function Indexes({ db, table, canChange }: { db: string; table: string; canChange: boolean }) {
   const source = r.db(db).table(table);
@@ -31,19 +21,14 @@ export function Indexes({ db, table, canChange }: { db: string; table: string; c
     isNow ? (isBuilding ? 1 : 10) : 0,
   );
   useEffect(() => setBuilding(value?.some(one => !one.ready) ?? false), [value]);
-  const [draft, setDraft] = useState<Draft>();
-  const written = useRef<FunctionField>(null);
-  const [target, setTarget] = useState<string>();
+  const [isCreating, setCreating] = useState(false);
   const [toggled, setToggled] = useState<IndexStatus>();
   return (
     <>
       <div class="row apart">
         <p class="muted">An index finds and sorts documents by a field, or by the result of a function.</p>
         {canChange && (
-          <button
-            class="button"
-            onClick={() => setDraft({ name: '', by: 'field', field: '', multi: false, geo: false, unique: false })}
-          >
+          <button class="button" onClick={() => setCreating(true)}>
             <Icon name="plus" size={16} />
             Index
           </button>
@@ -88,9 +73,16 @@ export function Indexes({ db, table, canChange }: { db: string; table: string; c
                       </button>
                     )}
                     {canChange && (
-                      <button class="button plain danger" onClick={() => setTarget(one.index)}>
-                        Drop
-                      </button>
+                      <Confirm
+                        title={`Drop the index ${one.index}?`}
+                        action="Drop"
+                        onAction={writer => writer.write(source.indexDrop(one.index))}
+                      >
+                        <p>
+                          Queries that use it will fail. No documents are lost. If it is unique or expires rows, that
+                          ends.
+                        </p>
+                      </Confirm>
                     )}
                   </td>
                 </tr>
@@ -99,117 +91,8 @@ export function Indexes({ db, table, canChange }: { db: string; table: string; c
           </table>
         </div>
       )}
-      {draft && (
-        <Dialog
-          title={`New index on ${table}`}
-          action="Create"
-          isReady={draft.name !== ''}
-          onClose={() => setDraft(undefined)}
-          onAction={async writer => {
-            const fields = (draft.field || draft.name).split('.');
-            const definition =
-              draft.by === 'function'
-                ? [await written.current!.read()]
-                : fields.length === 1 && fields[0] === draft.name
-                  ? []
-                  : [(row: Term) => fields.reduce((part, name) => part(name), row)];
-            const options = { multi: draft.multi, geo: draft.geo, ...(draft.unique && { unique: true }) };
-            await writer.write(source.indexCreate(draft.name, ...definition, options));
-          }}
-        >
-          <Field label="Name">
-            <input
-              autoFocus
-              required
-              value={draft.name}
-              onInput={event => setDraft({ ...draft, name: event.currentTarget.value })}
-            />
-          </Field>
-          <Choice
-            label="Indexed value"
-            value={draft.by}
-            onChange={by => setDraft({ ...draft, by })}
-            options={[
-              ['field', 'A field'],
-              ['function', 'A function'],
-            ]}
-          />
-          {draft.by === 'field' ? (
-            <Field
-              label="Field"
-              hint="Write a.b for the field b of the object a. Leave empty to use the name of the index."
-            >
-              <input
-                value={draft.field}
-                placeholder={draft.name}
-                onInput={event => setDraft({ ...draft, field: event.currentTarget.value })}
-              />
-            </Field>
-          ) : (
-            <Code label="Function of the index" text="row => [row('name'), row('age')]" field={written} />
-          )}
-          <label class="check">
-            <input
-              type="checkbox"
-              checked={draft.multi}
-              onChange={event => setDraft({ ...draft, multi: event.currentTarget.checked })}
-            />
-            Multi: index each element of an array
-          </label>
-          <label class="check">
-            <input
-              type="checkbox"
-              checked={draft.geo}
-              onChange={event => setDraft({ ...draft, geo: event.currentTarget.checked })}
-            />
-            Geospatial: index geometry
-          </label>
-          <label class="check">
-            <input
-              type="checkbox"
-              name="unique"
-              checked={draft.unique}
-              onChange={event => setDraft({ ...draft, unique: event.currentTarget.checked })}
-            />
-            Unique: refuse a value that another document has
-          </label>
-        </Dialog>
-      )}
-      {toggled && (
-        <Dialog
-          title={toggled.unique ? `Allow duplicates in ${toggled.index}?` : `Make ${toggled.index} unique?`}
-          action={toggled.unique ? 'Allow' : 'Make unique'}
-          onClose={() => setToggled(undefined)}
-          onAction={async writer => {
-            const changes = (config: Term) => {
-              const names = config('unique_indexes').default([]);
-              return {
-                unique_indexes: toggled.unique ? names.setDifference([toggled.index]) : names.setInsert(toggled.index),
-              };
-            };
-            await writer.write(source.config().update(changes));
-          }}
-        >
-          <p>
-            {toggled.unique
-              ? 'The index stays, and writes are no longer checked.'
-              : 'All documents are checked first. This fails if two of them have the same value.'}
-          </p>
-        </Dialog>
-      )}
-      {target && (
-        <Dialog
-          title={`Drop the index ${target}?`}
-          isDestructive
-          action="Drop"
-          onClose={() => setTarget(undefined)}
-          onAction={async writer => {
-            await writer.write(source.indexDrop(target));
-          }}
-        >
-          <p>Queries that use it will fail. No documents are lost. If it is unique or expires rows, that ends.</p>
-        </Dialog>
-      )}
+      {isCreating && <NewIndex db={db} table={table} onClose={() => setCreating(false)} />}
+      {toggled && <ToggleUnique db={db} table={table} index={toggled} onClose={() => setToggled(undefined)} />}
     </>
   );
 }

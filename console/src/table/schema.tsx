@@ -2,7 +2,7 @@
 import { useState } from 'preact/hooks';
 import { Message } from '../components/message';
 import { count, formatCompared, formatLine, plural } from '../format';
-import { Dialog } from '../components/controls';
+import { Confirm, Dialog } from '../components/controls';
 import { Drawer } from '../components/drawer';
 import { JsonArea } from '../components/json_area';
 import type { SchemaViolations, ViolatedRule } from '../reql/rows';
@@ -70,7 +70,7 @@ function Violations({ found, onOpen }: { found: SchemaViolations; onOpen: (key: 
 
 export function Schema({ db, table, schema }: { db: string; table: string; schema: string | undefined }) {
   const [draft, setDraft] = useState<string>();
-  const [isRemoving, setRemoving] = useState(false);
+
   const text = JSON.stringify(JSON.parse(schema ?? EXAMPLE), null, 2);
   const set = (writer: Writer, next: string | null) =>
     writer.write(r.db(db).table(table).config().update({ schema: next }));
@@ -104,9 +104,9 @@ export function Schema({ db, table, schema }: { db: string; table: string; schem
             {schema ? 'Edit' : 'Add a schema'}
           </button>
           {schema && (
-            <button class="button plain danger" onClick={() => setRemoving(true)}>
-              Remove
-            </button>
+            <Confirm title={`Remove the schema of ${table}?`} action="Remove" onAction={writer => set(writer, null)}>
+              <p>The table then accepts any document.</p>
+            </Confirm>
           )}
         </div>
       </header>
@@ -133,17 +133,6 @@ export function Schema({ db, table, schema }: { db: string; table: string; schem
       )}
       {opened && (
         <Drawer docRef={{ db, table, key: opened.key }} onClose={() => setOpened(undefined)} onChanged={checkAgain} />
-      )}
-      {isRemoving && (
-        <Dialog
-          title={`Remove the schema of ${table}?`}
-          isDestructive
-          action="Remove"
-          onClose={() => setRemoving(false)}
-          onAction={writer => set(writer, null)}
-        >
-          <p>The table then accepts any document.</p>
-        </Dialog>
       )}
     </section>
   );

@@ -1,7 +1,7 @@
 // The Settings tab of a table: configuration, write hook and permissions.
 import { useState } from 'preact/hooks';
-import { GrantDialog, GrantTable, grants } from '../access/grants';
-import { Empty, Field } from '../components/controls';
+import { GLOBAL, GrantDialog, GrantTable, grants } from '../access/grants';
+import { Field, NAME, TextField, checkForm } from '../components/form';
 import { EraseDialog, canErase } from '../components/erase';
 import { Icon } from '../components/icons';
 import { ErrorMessage } from '../components/message';
@@ -11,7 +11,8 @@ import { useAction } from '../state/actions';
 import { useQuery } from '../state/query';
 import { dialog } from '../state/data_dialog';
 import { go, href } from '../state/route';
-import { fetchNow, isPermissionError } from '../state/session';
+import { mayReadSystem, mayWriteSystem } from '../state/permissions';
+import { fetchNow } from '../state/session';
 import { notify } from '../state/toasts';
 import { Expiry } from './expiry';
 import { WriteHook } from './hook';
@@ -41,20 +42,14 @@ function Grants({ db, table }: { db: string; table: string }) {
     <section class="card c12 stack">
       <header class="row wrap apart">
         <h2>Permissions</h2>
-        {value && value.users.length > 0 && (
+        {value && value.users.length > 0 && mayWriteSystem('permissions') && (
           <button class="button" onClick={() => setStart({ database: db, table })}>
             <Icon name="plus" size={16} />
             Set permissions
           </button>
         )}
       </header>
-      {isPermissionError(error) ? (
-        <p class="muted">
-          They are shown to users who can read the database <code>rethinkdb</code>.
-        </p>
-      ) : (
-        <ErrorMessage error={error} />
-      )}
+      <ErrorMessage error={error} />
       {value && value.grants.length > 0 && <GrantTable rows={value.grants} withUser onEdit={setStart} />}
       {value && !value.grants.length && (
         <p class="muted">
@@ -64,7 +59,7 @@ function Grants({ db, table }: { db: string; table: string }) {
       {start && value && (
         <GrantDialog
           users={value.users}
-          scopes={['', db, `${db}.${table}`]}
+          scopes={[GLOBAL, db, `${db}.${table}`]}
           given={value.grants}
           start={start}
           onClose={() => setStart(undefined)}
@@ -88,12 +83,6 @@ export function Settings({ db, table }: { db: string; table: string }) {
       notify('Saved.');
       if (changes.name) go(['data', db, String(changes.name), 'settings']);
     });
-  if (isPermissionError(loaded.error))
-    return (
-      <Empty title="You do not have permission to view these settings">
-        <p>They are shown to users with the config permission.</p>
-      </Empty>
-    );
   if (!config) return <ErrorMessage error={loaded.error} />;
   const shard = config.shards[0];
   return (
@@ -102,21 +91,16 @@ export function Settings({ db, table }: { db: string; table: string }) {
         <h2>Table</h2>
         <ErrorMessage error={failure ?? loaded.error} />
         <form
-          class="row"
+          class="row fields"
+          data-form
+          noValidate
           onSubmit={event => {
             event.preventDefault();
-            void set({ name });
+            if (checkForm(event.currentTarget)) void set({ name });
           }}
         >
-          <Field label="Name">
-            <input
-              value={name}
-              pattern="[A-Za-z0-9_\-]+"
-              required
-              onInput={event => setName(event.currentTarget.value)}
-            />
-          </Field>
-          <button class="button" style={{ alignSelf: 'end' }} disabled={name === table} aria-disabled={isBusy}>
+          <TextField label="Name" required {...NAME} value={name} onChange={setName} />
+          <button class="button" disabled={name === table} aria-disabled={isBusy}>
             Rename
           </button>
         </form>
@@ -168,7 +152,7 @@ export function Settings({ db, table }: { db: string; table: string }) {
       </section>
       <Schema db={db} table={table} schema={config.schema} />
       <Expiry db={db} table={table} indexes={config.indexes} expiry={config.expiry} />
-      <Grants db={db} table={table} />
+      {mayReadSystem('users', 'permissions') && <Grants db={db} table={table} />}
     </div>
   );
 }

@@ -5,7 +5,7 @@ import { plural, formatTime } from '../format';
 import type { LargeWriteRow } from '../reql/rows';
 import { isActivityLoading } from '../state/activity';
 import { href } from '../state/route';
-import { isUndo, undoneQueries } from '../state/undos';
+import { isUndo, undoOf } from '../state/undos';
 import { urlOf, describeCounts, isLoop, labelOf, touchedRows } from '../state/writes';
 import { WRITES } from './writes';
 
@@ -44,7 +44,7 @@ export function LargeWrites({ writes }: { writes: LargeWriteRow[] }) {
                 <a href={urlOf(write.query)}>
                   {labelOf(write.user)} {describeCounts(write)} of {write.tables.join(', ')}
                 </a>
-                {undoneQueries.value.has(write.query) && <span class="muted"> · undone</span>}
+                {undoOf(write) && <span class="muted"> · undone</span>}
                 {write.queries > 1 && <span class="muted"> · {plural(write.queries, 'query', 'queries')}</span>}
                 {write.times > 1 && <span class="muted"> · {plural(write.times, 'time')} on that day</span>}
                 <code class="muted truncate">{write.text}</code>

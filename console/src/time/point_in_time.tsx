@@ -2,12 +2,12 @@
 import { useState } from 'preact/hooks';
 import { ErrorMessage } from '../components/message';
 import { formatTime } from '../format';
-import { Field } from '../components/controls';
+import { SelectField, useForm } from '../components/form';
 import { ExportDialog } from '../components/export';
 import { Icon } from '../components/icons';
-import type { RestoreRequest } from '../components/restore';
+import { openRestore } from '../components/restore';
 import { iso } from '../components/strip';
-import { TimeInput } from '../components/timefield';
+import { TimeField } from '../components/timefield';
 import { r } from '../reql/terms';
 import { useQuery } from '../state/query';
 import { href, viewAt } from '../state/route';
@@ -31,33 +31,30 @@ function exportCommand(vault: Vault, to: string, file: string): string {
   return `rewinddb backups export ${words.join(' ')}`;
 }
 
-export function PointInTime({ at, onRestore }: { at: number; onRestore: (requested: RestoreRequest) => void }) {
+export function PointInTime({ at }: { at: number }) {
   const words = iso(at);
-  const { value, error, isLoading } = useQuery(signal => loadCatalog(false, signal), [words]);
+  const { value, error, isLoading } = useQuery(signal => loadCatalog(words, signal), [words]);
   const [exported, setExported] = useState<string>(); // while the dialog is open
   const tables = value?.flatMap(db => db.tables.map(table => `${db.name}.${table.name}`)) ?? [];
   const vault = serverStatus.value?.vaults.find(
     one => !isUnavailable(one) && one.inventory?.ranges.some(range => range.first_ms <= at),
   );
+  const form = useForm();
   const day = words.slice(0, 10);
   return (
     <section class="card">
       <header class="row wrap">
         <h2 class="grow">{formatTime(at, true)}</h2>
-        <TimeInput
-          label="Exact time"
-          value={at}
-          onChange={ms => {
-            if (ms !== null) viewAt(iso(ms));
-          }}
-        />
+        <div {...form.props}>
+          <TimeField label="Exact time" isBare required value={at} onChange={ms => viewAt(iso(ms!))} />
+        </div>
       </header>
-      <div class="row wrap">
+      <div class="row wrap" inert={!form.isValid}>
         <a class="button main" href={href(['data'])} onClick={() => viewAt(words)}>
           <Icon name="data" size={16} />
           Browse
         </a>
-        <button class="button" onClick={() => onRestore({ to: words, names: [] })}>
+        <button class="button" onClick={() => openRestore({ to: words })}>
           <Icon name="undo" size={16} />
           Restore …
         </button>
@@ -76,13 +73,12 @@ export function PointInTime({ at, onRestore }: { at: number; onRestore: (request
           rows={() => r.db(exported.split('.')[0]).table(exported.split('.')[1])}
           onClose={() => setExported(undefined)}
         >
-          <Field label={`Table as of ${formatTime(at, true)}`}>
-            <select value={exported} onChange={event => setExported(event.currentTarget.value)}>
-              {tables.map(name => (
-                <option key={name}>{name}</option>
-              ))}
-            </select>
-          </Field>
+          <SelectField
+            label={`Table as of ${formatTime(at, true)}`}
+            options={tables}
+            value={exported}
+            onChange={setExported}
+          />
           {vault && (
             <details>
               <summary>All tables as a dump archive</summary>
@@ -102,8 +98,10 @@ export function PointInTime({ at, onRestore }: { at: number; onRestore: (request
         <div class="row wrap" style={{ marginTop: '12px' }}>
           {value.flatMap(db =>
             db.tables.map(table => (
-              <a class="pill past" key={`${db.name}.${table.name}`} href={href(['data', db.name, table.name])}>
-                {db.name}.{table.name}
+              <a class="pill past shrinks" key={`${db.name}.${table.name}`} href={href(['data', db.name, table.name])}>
+                <span class="truncate">
+                  {db.name}.{table.name}
+                </span>
               </a>
             )),
           )}

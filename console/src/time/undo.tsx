@@ -8,7 +8,8 @@ import { Omissions } from '../components/outcomes';
 import { SelectorInput, Tags } from '../components/selectors';
 import { iso } from '../components/strip';
 import { plural, msOf, formatTime } from '../format';
-import { Field, Meter } from '../components/controls';
+import { Meter } from '../components/controls';
+import { SelectField, useForm } from '../components/form';
 import { download } from '../components/download';
 import { Drawer } from '../components/drawer';
 import { Icon } from '../components/icons';
@@ -17,13 +18,13 @@ import type { Action } from '../state/actions';
 import { openBranch } from '../state/branch';
 import { dismiss, previewJob } from '../state/jobs';
 import { ON_REQUEST, useQuery } from '../state/query';
-import { href, query } from '../state/route';
+import { href, objectParam, setObjectParam } from '../state/route';
 import { closeDocument, opened } from '../state/open_document';
 import { listOf, paramsOf, tagsOf, whereOf } from '../state/selectors';
-import { conflictLines, loadUndos, sumOf, undoneQueries } from '../state/undos';
-import { SELECTED, describeAddresses, labelOf, urlOf } from '../state/writes';
-import { type Choices, type ConflictList, Conflicts, withChosen } from './undo_conflicts';
-import { EVERYTHING, Fields, type Selection, isChecked, requestOf } from './undo_fields';
+import { conflictLines, loadUndos, sumOf, undoOf } from '../state/undos';
+import { SELECTED, describeAddresses, isErasure, labelOf, urlOf } from '../state/writes';
+import { type ConflictList, Conflicts, withChosen } from './undo_conflicts';
+import { EVERYTHING, Fields, type Selection, isChecked, isWellFormed, requestOf } from './undo_fields';
 import { SampleRows } from './undo_rows';
 
 function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped }: UndoJob): string {
@@ -37,6 +38,8 @@ function describeUndo({ changed, inserted, deleted, unchanged, left_out: skipped
   if (parts.length) return `${parts.join(', ')}. Later changes to other values are kept.${rest}`;
   return `There is nothing to undo${unchanged ? `: ${plural(unchanged, 'row')} ${unchanged === 1 ? 'is unchanged' : 'are unchanged'}` : ''}.${rest}`;
 }
+
+const SELECTION = 'selection';
 
 const SKIP_REASONS: Record<string, string> = {
   inserted: 'that the queries inserted. Such rows keep the values with which they were inserted',
@@ -101,20 +104,29 @@ function useTagsOf(one: UndoneQuery | undefined): Record<string, string> | undef
 
 /** name: query IDs, separated by commas, or SELECTED. The URL's selectors narrow either. */
 export function UndoPage({ name }: { name: string }) {
-  const [choices, setChoices] = useState<Choices>({ overwrite: [], delta: [] });
+  const selected = objectParam(SELECTION, EVERYTHING);
+  if (selected && isWellFormed(selected)) return <Undo name={name} selected={selected} />;
+  return (
+    <div class="page">
+      <ErrorMessage error={new Error('The selection in this URL is malformed.')} />
+    </div>
+  );
+}
+
+function Undo({ name, selected }: { name: string; selected: Selection }) {
   const [progress, setProgress] = useState<UndoJob>();
-  const place = `undo ${name}${query.value.size ? `?${query.value}` : ''}`;
-  const job = useJobAt(place);
-  const done = job?.end && (job.job as UndoJob | undefined);
-  const [atomic, setAtomic] = useState<boolean | null>(null);
+  const form = useForm();
   const queries = name === SELECTED ? [] : name.split(',');
   const params = paramsOf('since', 'user', 'tables', 'where', 'tags');
   const { where, tags, tables, ...origin } = params;
-  const [selected, setSelected] = useState(EVERYTHING);
-  const select = (next: Selection): void => {
-    const isKept = (field: string): boolean => isChecked(field, next);
-    setSelected(next);
-    setChoices({ overwrite: choices.overwrite.filter(isKept), delta: choices.delta.filter(isKept) });
+  const place = `undo ${name} ${JSON.stringify(params)}`;
+  const job = useJobAt(place);
+  const done = job?.end && (job.job as UndoJob | undefined);
+  const choices = { overwrite: selected.overwrite, delta: selected.delta };
+  const select = (changes: Partial<Selection>): void => {
+    const next = { ...selected, ...changes };
+    const kept = (fields: string[]): string[] => fields.filter(field => isChecked(field, next));
+    setObjectParam(SELECTION, EVERYTHING, { ...next, overwrite: kept(next.overwrite), delta: kept(next.delta) });
   };
   const narrowing = queries.length || where || tags ? requestOf(selected) : undefined;
   const selection = () => ({
@@ -123,24 +135,27 @@ export function UndoPage({ name }: { name: string }) {
     ...whereOf(where),
     ...tagsOf(tags),
     ...narrowing,
-    ...(atomic !== null && { atomic }),
   });
   const { value, error, isLoading, reload } = useQuery(
     async signal => (job ? undefined : narrowing && previewUndo({ ...selection(), ...choices }, signal, setProgress)),
-    [params, narrowing, atomic, choices, job?.id],
+    [params, narrowing, choices, job?.id],
     ON_REQUEST,
   );
   const unresolved = useRef<ConflictList>(undefined);
   if (value) unresolved.current = withChosen(value, unresolved.current, choices);
   useQuery(loadUndos, []);
   const outcome = done ?? value;
-  const earlier = queries.every(one => undoneQueries.value.has(one)) && undoneQueries.value.get(queries[0]!);
+
   const known = useRef<UndoJob>(undefined); // keeps the heading in place while the preview is renewed
   const plan = (known.current =
     value ?? [job?.job as UndoJob | undefined, progress].find(one => one?.taken_back.length) ?? known.current);
   const found = plan?.taken_back[0];
   const undone = plan?.taken_back ?? [];
   const ownTags = useTagsOf(undone.length === 1 && found!.queries === 1 ? found : undefined);
+  const undos = queries.length
+    ? undone.map(one => undoOf({ ...one, query: queries.length === 1 ? name : one.query, tags: ownTags }))
+    : [];
+  const earlier = undos.every(Boolean) && undos[0];
   const total = value ? value.changed + value.inserted + value.deleted : 0;
   const onExport: Action = async writer => {
     const row = { ...selection(), ...(done && choices), dry_run: true, keep_conflicts: true };
@@ -148,7 +163,7 @@ export function UndoPage({ name }: { name: string }) {
     download(`conflicts-${name.replace(/[^\w.]/g, '-')}.jsonl`, await conflictLines(id), 'application/jsonl');
   };
   return (
-    <div class="page">
+    <div class="page" {...form.props}>
       <header class="stack tight">
         {openBranch === null ? <a href={href(['time'])}>‹ Time</a> : <a href={href(['explore'])}>‹ Explore</a>}
         <h1>
@@ -189,7 +204,7 @@ export function UndoPage({ name }: { name: string }) {
         {found && <Tags of={ownTags ?? plan.tags} />}
       </header>
       {job === undefined && (
-        <div class="row wrap">
+        <div class="row wrap selectors">
           <span class="muted">Only</span>
           <SelectorInput name="where" />
           <SelectorInput name="tags" />
@@ -204,12 +219,15 @@ export function UndoPage({ name }: { name: string }) {
           {earlier.undo && <a href={urlOf(earlier.undo)}>View or reverse the undo</a>}
         </p>
       )}
+      {undone.some(isErasure) && <p class="note">Erasures are final: no undo or restore returns the erased rows.</p>}
       {outcome && <Notes texts={omissionsOf(outcome)} />}
       {value && <Omissions job={value} />}
       <ErrorMessage error={error} />
       {job === undefined ? (
         <section class="card undo-summary" aria-live="polite" aria-busy={isLoading}>
-          {value && !isLoading ? (
+          {!form.isValid ? (
+            <p class="bad">Correct or clear the marked field. Until then, nothing can be undone.</p>
+          ) : value && !isLoading ? (
             <>
               <p class="grow">{describeUndo(value)}</p>
               <ActionButton
@@ -255,29 +273,27 @@ export function UndoPage({ name }: { name: string }) {
           plan={unresolved.current}
           remaining={value}
           choices={choices}
-          onChoose={setChoices}
+          onChoose={select}
           onExport={onExport}
         />
       )}
       {done && <Conflicts plan={done} choices={choices} onExport={onExport} />}
       {value && !done && <SampleRows plan={value} />}
       {job === undefined && (
-        <details class="card" open={error !== undefined || atomic !== null}>
+        <details class="card" open={error !== undefined || selected.atomic !== 'null'}>
           <summary>Options</summary>
-          <Field
+          <SelectField
             label="Apply"
             hint="One step is all or nothing, and limited in size. Batches can divide an atomic query."
-          >
-            <select
-              name="atomic"
-              value={JSON.stringify(atomic)}
-              onChange={event => setAtomic(JSON.parse(event.currentTarget.value) as boolean | null)}
-            >
-              <option value="null">Atomically if the query was atomic</option>
-              <option value="true">Atomically, in one step</option>
-              <option value="false">In batches</option>
-            </select>
-          </Field>
+            name="atomic"
+            options={[
+              ['null', 'Atomically if the query was atomic'],
+              ['true', 'Atomically, in one step'],
+              ['false', 'In batches'],
+            ]}
+            value={selected.atomic}
+            onChange={atomic => select({ atomic })}
+          />
         </details>
       )}
       {opened.value && <Drawer docRef={opened.value} onClose={closeDocument} onChanged={reload} />}

@@ -70,7 +70,9 @@ export function Conflicts({
   onChoose?: (choices: Choices) => void;
   onExport: Action;
 }) {
-  const fields = Object.keys(plan.in_conflict).sort();
+  // After a reload, only the URL knows of a chosen field, which is no conflict any more.
+  const chosen = onChoose ? [...choices.overwrite, ...choices.delta] : [];
+  const fields = [...new Set([...Object.keys(plan.in_conflict), ...chosen])].sort();
   const outcomeOf = (field: string): string => {
     const left = remaining?.in_conflict[field] ?? 0;
     if (!onChoose) return 'kept';
@@ -115,7 +117,8 @@ export function Conflicts({
             <div class="row wrap apart">
               <strong class="mono">{field || 'the whole row'}</strong>
               <span class="muted">
-                {plural(plan.in_conflict[field] ?? 0, 'row')}: {outcomeOf(field)}
+                {field in plan.in_conflict && `${plural(plan.in_conflict[field]!, 'row')}: `}
+                {outcomeOf(field)}
               </span>
               {onChoose && isFieldName(field) && (
                 <span class="row wrap">
@@ -127,7 +130,12 @@ export function Conflicts({
             </div>
             {of(field).map(one => (
               <p key={JSON.stringify([one.table, one.key])}>
-                <RowLink table={one.table} value={one.key} /> {describeConflict(one)}
+                <RowLink
+                  table={one.table}
+                  value={one.key}
+                  hasTable={plan.conflicts.some(other => other.table !== one.table)}
+                />{' '}
+                {describeConflict(one)}
               </p>
             ))}
           </li>

@@ -1,26 +1,37 @@
 // The fields that an undo would change, each with a box that selects it, and the period.
 import { plural } from '../format';
-import { Field } from '../components/controls';
+import { Field } from '../components/form';
 import { FieldList } from '../components/document';
 import { iso } from '../components/strip';
-import { TimeInput } from '../components/timefield';
+import { TimeField } from '../components/timefield';
 import type { UndoJob, WrittenValue } from '../reql/rows';
 
 const WHOLE_ROWS = '',
   OTHER_FIELDS = '...';
 const REMOVED = 'missing'; // in place of the JSON text of a written value
 
-export interface Selection {
+/** What the user has chosen on the undo page. It is in the URL, so that it survives a reload. */
+export const EVERYTHING = {
   /** The boxes that there were at the user's last choice. */
-  offered: string[];
-  unchecked: string[];
-  sinceMs: number | null;
-  untilMs: number | null;
-  /** Only the writes that set this field to this value. It overrides the boxes. */
-  written?: WrittenValue | undefined;
-}
+  offered: [] as string[],
+  unchecked: [] as string[],
+  /** ISO 8601, or "" for no limit. */
+  since: '',
+  until: '',
+  /** If set, only the writes that set this field to this JSON value. It overrides the boxes. */
+  written: [] as [] | [field: string, json: string],
+  overwrite: [] as string[],
+  delta: [] as string[],
+  /** As JSON. With null, it is atomic if the query was. */
+  atomic: 'null',
+};
+export type Selection = typeof EVERYTHING;
 
-export const EVERYTHING: Selection = { offered: [], unchecked: [], sinceMs: null, untilMs: null };
+const timeOf = (text: string): number | null => (text ? Date.parse(text) : null);
+const textOf = (ms: number | null): string => (ms === null ? '' : iso(ms));
+
+export const isWellFormed = ({ since, until, atomic }: Selection): boolean =>
+  ![since, until].map(timeOf).includes(NaN) && ['null', 'true', 'false'].includes(atomic);
 
 export const isFieldName = (name: string): boolean =>
   ![WHOLE_ROWS, OTHER_FIELDS, '(schema)'].includes(name) && !name.startsWith('(unique index ');
@@ -28,24 +39,26 @@ export const isFieldName = (name: string): boolean =>
 const isWithin = (name: string, parents: string[]): boolean => parents.some(one => one && name.startsWith(`${one}.`));
 
 export const isChecked = (name: string, { unchecked, written }: Selection): boolean =>
-  written ? name === written.field : !unchecked.includes(name) && !isWithin(name, unchecked);
+  written.length ? name === written[0] : !unchecked.includes(name) && !isWithin(name, unchecked);
 
 /** The fields of the job; undefined if nothing is selected. Only a list of fields can leave out whole rows. */
 export function requestOf(selection: Selection): Record<string, unknown> | undefined {
-  const { offered, unchecked, sinceMs, untilMs, written } = selection;
-  const ignored = written ? [] : unchecked.filter(isFieldName);
-  const only = written
-    ? [written.field]
+  const { offered, unchecked, since, until, written, atomic } = selection;
+  const [field, json] = written;
+  const ignored = field ? [] : unchecked.filter(isFieldName);
+  const only = field
+    ? [field]
     : unchecked.includes(WHOLE_ROWS)
       ? offered.filter(name => isChecked(name, selection))
       : undefined;
   if (only?.length === 0) return undefined;
   return {
     ...(only && { only_fields: only }),
-    ...(written && { value_json: written.value_json }),
+    ...(field && { value_json: json }),
     ...(ignored.length > 0 && { ignore_fields: ignored }),
-    ...(sinceMs !== null && { since: iso(sinceMs) }),
-    ...(untilMs !== null && { until: iso(untilMs + 999) }), // the end of that second, since times are shown truncated
+    ...(atomic !== 'null' && { atomic: atomic === 'true' }),
+    ...(since && { since }),
+    ...(until && { until: iso(Date.parse(until) + 999) }), // the end of that second, since times are shown truncated
   };
 }
 
@@ -118,13 +131,13 @@ export function Fields({
         <h2>Changes</h2>
         <span class="muted">current values are struck out</span>
       </header>
-      {selection.written && (
+      {selection.written.length > 0 && (
         <p class="note">
           <span class="grow">
-            Only the writes that set <code>{selection.written.field}</code> to{' '}
-            <code>{selection.written.value_json}</code> are selected.
+            Only the writes that set <code>{selection.written[0]}</code> to <code>{selection.written[1]}</code> are
+            selected.
           </span>
-          <button class="button" onClick={() => change({ written: undefined })}>
+          <button class="button" onClick={() => change({ written: [] })}>
             All values
           </button>
         </p>
@@ -139,7 +152,7 @@ export function Fields({
                   type="checkbox"
                   aria-label={name || 'whole rows'}
                   checked={isChecked(name, selection)}
-                  disabled={selection.written !== undefined || isWithin(name, selection.unchecked)}
+                  disabled={selection.written.length > 0 || isWithin(name, selection.unchecked)}
                   onChange={event => check(name, event.currentTarget.checked)}
                 />
                 <strong class="mono">{name || 'whole rows'}</strong>
@@ -150,8 +163,12 @@ export function Fields({
                   <FieldList
                     changes={[{ path: [`row ${JSON.stringify(example.key)}`], old: example.now, new: example.then }]}
                   />
-                  {plan && !selection.written && (
-                    <WrittenValues plan={plan} field={name} onSelect={written => change({ written })} />
+                  {plan && !selection.written.length && (
+                    <WrittenValues
+                      plan={plan}
+                      field={name}
+                      onSelect={one => change({ written: [one.field, one.value_json] })}
+                    />
                   )}
                 </div>
               )}
@@ -162,13 +179,9 @@ export function Fields({
           <li class="muted">and {plural(changed.get(OTHER_FIELDS)!, 'change')} in other fields</li>
         )}
       </ul>
-      <div class="row wrap">
-        <Field label="From">
-          <TimeInput value={selection.sinceMs} onChange={sinceMs => change({ sinceMs })} />
-        </Field>
-        <Field label="Until">
-          <TimeInput value={selection.untilMs} onChange={untilMs => change({ untilMs })} />
-        </Field>
+      <div class="row wrap fields">
+        <TimeField label="From" value={timeOf(selection.since)} onChange={ms => change({ since: textOf(ms) })} />
+        <TimeField label="Until" value={timeOf(selection.until)} onChange={ms => change({ until: textOf(ms) })} />
         {(conflicts.has(WHOLE_ROWS) || changed.has(OTHER_FIELDS)) && (
           <Field label="Ignore another field">
             <input

@@ -9,9 +9,11 @@ const open = (table: string, key: unknown): void => {
   openDocument({ db, table: name.join('.'), key });
 };
 
-export function RowLink({ table, value }: { table: string; value: unknown }) {
+/** hasTable: also names the table. */
+export function RowLink({ table, value, hasTable }: { table: string; value: unknown; hasTable?: boolean }) {
   return (
     <button class="link mono" title={table} onClick={() => open(table, value)}>
+      {hasTable && `${table} `}
       {JSON.stringify(value)}
     </button>
   );
@@ -39,7 +41,13 @@ export function SampleRows({ plan }: { plan: UndoJob }) {
       <ul class="list returned">
         {rows.map(([first, ...more]) => (
           <li key={JSON.stringify([first!.table, first!.key])}>
-            <RowLink table={first!.table} value={first!.key} />
+            <RowLink
+              table={first!.table}
+              value={first!.key}
+              hasTable={
+                Object.keys(plan.changed_tables).length > 1 || plan.returned.some(one => one.table !== first!.table)
+              }
+            />
             <div class="grow">
               <FieldList
                 changes={[first!, ...more].map(one => ({

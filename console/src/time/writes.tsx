@@ -8,10 +8,9 @@ import type { WriteRow, WritesReport } from '../reql/rows';
 import { openBranch } from '../state/branch';
 import { useQuery } from '../state/query';
 import { href, setParams } from '../state/route';
-import { listOf, paramsOf, tagsOf, whereOf } from '../state/selectors';
-import { isAdmin } from '../state/server';
-import { session } from '../state/session';
-import { loadUndos, undoneQueries } from '../state/undos';
+import { listOf, paramsOf, problemOf, tagsOf, whereOf } from '../state/selectors';
+import { session, isAdmin } from '../state/session';
+import { loadUndos, selectedTags, undoOf } from '../state/undos';
 import { SELECTED, describeAddresses, describeCounts, labelOf, urlOf } from '../state/writes';
 
 /** The path segment of this page, in place of a query ID. */
@@ -53,10 +52,10 @@ function Line({ write }: { write: WriteRow }) {
           {write.queries > 1 && ` · ${plural(write.queries, 'query', 'queries')}`}
           {describeAddresses(write) && ` · from ${describeAddresses(write)}`}
           {write.addresses !== undefined && ` · until ${formatTime(msOf(write.until), true)}`}
-          {undoneQueries.value.has(write.query) && ' · undone'}
+          {undoOf(write) && ' · undone'}
         </span>
         <code class="muted">{write.text}</code>
-        <Tags of={write.tags} />
+        <Tags of={write.tags ?? selectedTags(write.query)} />
         {largest && (
           <a href={mayUndo ? urlOf(largest.query, selectors) : undefined}>
             Largest query: {plural(largest.rows, 'row')}
@@ -80,6 +79,7 @@ export function WritesPage() {
   useQuery(loadUndos, []);
   const { value, error, isLoading, reload } = useQuery(
     async signal => {
+      if (Object.entries(params).some(([name, text]) => problemOf(name, text))) return undefined; // its field says why
       const filter = {
         ...(user && { user }),
         ...(tables && { tables: listOf(tables) }),
@@ -99,13 +99,15 @@ export function WritesPage() {
           <p class="muted">Writes to the tables that you can read. Open one of your own queries to undo it.</p>
         )}
       </header>
-      <div class="row wrap">
+      <div class="row wrap selectors">
         <select aria-label="Since" value={since} onChange={event => setParams({ since: event.currentTarget.value })}>
-          {SPANS.map(([words, label]) => (
-            <option key={words} value={words}>
-              {label}
-            </option>
-          ))}
+          {[...SPANS, ...(SPANS.some(([words]) => words === since) ? [] : [[since, `Since ${since}`]])].map(
+            ([words, label]) => (
+              <option key={words} value={words}>
+                {label}
+              </option>
+            ),
+          )}
         </select>
         <SelectorInput name="user" />
         <SelectorInput name="tables" />

@@ -57,6 +57,7 @@ def test_expiry_is_previewed_started_paused_and_removed(conn, people, page):
     capture(browser, "row-expiry")
     assert config(conn, people) == {"expiry": {"index": "at", "paused": True}}
     browser.click(".expiry button[name=remove]")
+    browser.click(".dialog .danger")
     browser.until(".expiry", "Set up")
     assert config(conn, people) == {}
 

@@ -10,28 +10,13 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.cli import run_cli
-from integration.kit.console import capture, now, run
+from integration.kit.console import capture, download, now, run
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
 FORMULAS = ["=1+1", "+1", "-1", "@SUM(A1)", "\t=1", " \r\n=1", "\uff1d1"]
 DOWNLOAD = ".dialog footer .main"
-
-
-def download(browser, button):
-    """Clicks a button, and returns the text of the file that it saves."""
-    browser.js(
-        "window.saved = null; URL.createObjectURL = blob => (window.saved = blob, '');"
-        "HTMLAnchorElement.prototype.click = () => {}"
-    )
-    browser.click(button)
-    browser.until(".toast", "saved")
-    return browser.js_async(
-        """while (!window.saved) await new Promise(done => setTimeout(done, 20));
-        delete HTMLAnchorElement.prototype.click;
-        return new TextDecoder('utf-8', {ignoreBOM: true}).decode(await window.saved.arrayBuffer())"""
-    )
 
 
 def csv_rows(text):

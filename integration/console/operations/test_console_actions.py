@@ -124,6 +124,9 @@ def test_vaults_and_schedules_are_changed_once(conn, people, page, tmp_path):
     browser.click(".list li button")
     browser.until("#main", "nightly, paused")
     browser.click("[aria-label='Remove nightly']")
+    browser.until(".dialog", "Remove the schedule nightly")
+    assert schedules.count().run(conn) == 1
+    browser.click(SUBMIT)
     wait_until(lambda: schedules.is_empty().run(conn))
     browser.click(".cards .row.wrap button:nth-child(2)")
     browser.until(".cards", "Resume")
@@ -277,11 +280,26 @@ def test_deleted_document_is_brought_back_from_its_panel(conn, people, page):
     assert not browser.exists(".toast")
 
 
-def test_partly_refused_insert_says_what_was_written(conn, people, page):
+def test_list_is_inserted_whole_or_not_at_all(conn, people, page):
     browser = page("data/test/people")
     browser.click("text=Document")
-    browser.fill(".dialog textarea", '[{"id": 100}, {"id": 1}, {"id": 101}]')
+    browser.fill(".dialog textarea", '[{"who": "ann"}, {"id": 1, "who": "bob"}]')
     browser.click(SUBMIT)
-    browser.until(".dialog [role=alert]", "^2 rows written, and 1 refused")
-    browser.until(".content header", "32 documents")
+    browser.until(".dialog [role=alert]", "^A document with the id 1 already exists. Nothing was inserted.$")
+    capture(browser, "insert-refused")
+    browser.fill(".dialog textarea", '[{"who": "ann"}, {"id": 100, "who": "bob"}]')
+    browser.click(SUBMIT)
     browser.until(".content [role=status].muted", "^32 documents")
+    assert sorted(people["who"].run(conn)) == ["ann", "bob"]
+
+
+def test_second_click_does_not_reach_a_button_in_its_new_role(page):
+    browser = page("logs")
+    browser.js("addEventListener('mousedown', event => window.clickCount = event.detail, true)")
+
+    def click_twice():
+        before = browser.until("#main header button")
+        browser.double_click_with_mouse("#main header button")
+        return browser.js("return window.clickCount") == 2 and before
+
+    assert wait_until(click_twice) != browser.text("#main header button")

@@ -1,10 +1,14 @@
 """Alert targets in the console."""
 
+import socketserver
+import threading
 from urllib.parse import urlsplit
 
 import pytest
 
-from integration.kit.console import capture
+from integration.kit.clusters import COMMAND
+from integration.kit.console import capture, show
+from integration.kit.faults.patches import patched
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 from tests.server.alerts.receivers import Web
@@ -17,6 +21,56 @@ def web():
     web = Web()
     yield web
     web.close()
+
+
+class MailSession(socketserver.StreamRequestHandler):
+    """Accepts every mail, and records all lines."""
+
+    def handle(self):
+        self.wfile.write(b"220 ready\r\n")
+        is_in_mail = False
+        for line in self.rfile:
+            self.server.lines.append(line.decode())
+            is_start = line.upper() == b"DATA\r\n"
+            if not is_in_mail or line == b".\r\n":
+                self.wfile.write(
+                    b"354 go on\r\n" if is_start else b"221 bye\r\n" if b"QUIT" in line.upper() else b"250 ok\r\n"
+                )
+                is_in_mail = is_start
+
+
+@pytest.fixture
+def mail():
+    with socketserver.TCPServer(("127.0.0.1", 0), MailSession) as server:
+        server.lines = []
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        yield server
+        server.shutdown()
+
+
+def test_each_kind_of_target_receives_its_test(start, browser, web, mail, monkeypatch):
+    monkeypatch.setenv("LOCAL_PAGERDUTY", f"{web.url}/pagerduty")
+    show(browser, start(command=patched(COMMAND, "local_pagerduty")), "cluster")
+    direct = {"proxy": "none"}
+    for kind, fields in {
+        "alertmanager": {"url": web.url, **direct},
+        "mail": {"url": f"smtp://127.0.0.1:{mail.server_address[1]} ", "to": "ops@example.com"},
+        "pagerduty": {"key": " 0123abcd ", **direct},
+        "slack": {"url": f"{web.url}/slack ", **direct},
+        "webhook": {"url": f" {web.url}/webhook", **direct},
+    }.items():
+        browser.click("text=Add a target")
+        for name, value in {"kind": kind, "name": kind, **fields}.items():
+            browser.fill(f".dialog [name={name}]", value)
+        browser.click("text=Add")
+        browser.until_gone(".dialog")
+        browser.until("#main", rf"\n{kind}\n")
+        browser.click("text=Send a test")  # the last one
+        browser.until(".toasts", f"{kind} accepted the test")
+    received = {path: str(document) for path, _, document in web.requests if "This is a test" in str(document)}
+    assert list(received) == ["/api/v2/alerts", "/pagerduty", "/slack", "/webhook"]
+    assert "'routing_key': '0123abcd'" in received["/pagerduty"]
+    assert "This is a test of the alert target mail" in "".join(mail.lines)
 
 
 def test_alert_target_is_added_tested_and_removed(conn, page, web):
@@ -35,6 +89,10 @@ def test_alert_target_is_added_tested_and_removed(conn, page, web):
     web.answers = [404]
     browser.click("text=Send a test")
     browser.until(".toasts", "404.*because")
+    browser.until("#main .stack.tight:has(.dot.bad)", "(?s)on-call.*404")
+    assert SYSTEM.table("alert_targets").get("on-call")["state"].run(conn) == "failing"
+    browser.js("find('text=Send a test').scrollIntoView()")
+    capture(browser, "failed-test")
     browser.click("text=Pause")
     wait_until(lambda: SYSTEM.table("alert_targets").get("on-call")["state"].run(conn) == "off")
     browser.until("#main", "paused")

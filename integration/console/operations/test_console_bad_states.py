@@ -6,16 +6,12 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.clusters import Cluster
-from integration.kit.console import address, capture, run
+from integration.kit.console import PAGES, TABLE_TABS, address, capture, log_in, run
 from integration.kit.faults.small_disk import SmallDisk
 from integration.kit.vaults import SYSTEM, add_vault, done, job, shipped, vault
 from integration.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
-
-TABLE_TABS = [f"data/test/people/{tab}" for tab in ("documents", "indexes", "changes", "settings")]
-PAGES = ["overview", "data", *TABLE_TABS, "explore", "time", "time/writes", "branches", "backups", "cluster", "users"]
-PAGES += ["queries", "logs"]
 
 LOADING = r"(?m)^(Loading|Reading)\b.*…$"
 COUNT_REQUESTS = """
@@ -157,11 +153,7 @@ def test_few_permissions(readable, server, conn, people, page):
     SYSTEM.table("users").insert({"id": "eve", "password": "right"}).run(conn)
     if readable:
         r.db(readable).grant("eve", {"read": True}).run(conn)
-    browser = page("login")
-    browser.fill("[name=user]", "eve")
-    browser.fill("[name=password]", "right")
-    browser.click("form .main")
-    browser.until("[aria-label='User eve']")
+    browser = log_in(page("login"), "eve", "right")
     texts = visit_all_pages(browser, f"reads-{readable}")
     assert ("Welcome, eve" in texts["overview"]) == (readable != "rethinkdb")
     assert ("P1" in texts[TABLE_TABS[0]]) == (readable == "test")

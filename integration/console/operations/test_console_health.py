@@ -47,7 +47,9 @@ def test_failed_drill_ends_every_claim_of_a_tested_recovery(start, browser, tmp_
             block.write_bytes(b"x" * block.stat().st_size)
         assert job(conn, "backup_tasks", task="drill")[1]
         began_s = time.monotonic()
-        browser.until(".cards", r"(?s)may not restore.*its last drill failed.*Earliest restore\s+unknown")
+        browser.until(
+            ".cards", r"(?s)may not restore.*(its last drill failed|damaged files).*Earliest restore\s+unknown"
+        )
         assert time.monotonic() - began_s < 5
         assert "passed" not in browser.until("#main", "The last drill of main failed")
         capture(browser, "failed-drill")

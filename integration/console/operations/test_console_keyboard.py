@@ -4,7 +4,7 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.browser import CONTROL
-from integration.kit.console import capture, people  # noqa: F401
+from integration.kit.console import capture, last_query, people, type_keys  # noqa: F401
 from integration.kit.waiting import wait_until
 
 pytestmark = [
@@ -22,15 +22,8 @@ return new Set([...range.getClientRects()].map(one => one.top)).size"""
 
 def type_time(browser, field):
     """Types 11:40:28 on 2 March 2021 key by key, in the order of the American locale."""
-    browser.until(field)
-    browser.js("find(arguments[0]).focus()", field)
-    for key in "03022021114028A":
-        browser.press(key)
+    type_keys(browser, field, "03022021114028A")
     assert browser.js("return document.activeElement.value") == "2021-03-02T11:40:28"
-
-
-def last_query(conn):
-    return SYSTEM.table("writes").get(["-1h", "latest"])["writes"][0]["query"].run(conn)
 
 
 @pytest.mark.parametrize(("path", "name"), [("time", "at"), ("time?from=", "from"), ("explore", "at")])

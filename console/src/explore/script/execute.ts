@@ -107,7 +107,7 @@ export class Execution {
       }
       throw error;
     } finally {
-      for (const token of this.#feeds) this.#stop(token);
+      for (const token of this.#feeds) this.host.connection.stop(token);
     }
   }
 
@@ -158,7 +158,7 @@ export class Execution {
     this.hasWritten ||= writes(written);
     const began = performance.now();
     try {
-      const response = await connection.start({ raw }, options, undefined, token => onRequest(token, this.#label));
+      const response = await connection.start({ raw }, options, { onToken: token => onRequest(token, this.#label) });
       const rows = isUndoable && !response.isPartial ? countWritten(written, response.items) : undefined;
       if (rows !== undefined) {
         this.written.rows += rows;
@@ -177,9 +177,10 @@ export class Execution {
     } catch (error) {
       signal.throwIfAborted();
       if (!(error instanceof QueryError)) throw error;
-      const wasRefused = error.isCompileError || (error.isRefusal && subterms(written).filter(isWrite).length === 1);
-      if (isUndoable && (options.atomic || options.at || wasRefused)) this.written.uncounted -= 1;
-      if (mayDrop && (options.atomic || options.at || error.isCompileError)) this.written.drops -= 1;
+      const hasNoEffect = options.atomic || options.at || error.isCompileError || error.outcome?.written === false;
+      const wasRefused = error.isRefusal && subterms(written).filter(isWrite).length === 1;
+      if (isUndoable && (hasNoEffect || wasRefused)) this.written.uncounted -= 1;
+      if (mayDrop && hasNoEffect) this.written.drops -= 1;
       this.#closeLast();
       const [from, to] = this.#positions.locate(raw, error.path) ?? [query.node.start!, query.node.end!];
       throw Thrown.ofQuery(error.message, from, to);
@@ -202,17 +203,13 @@ export class Execution {
     };
     const close = async (): Promise<void> => {
       response.isPartial = false;
-      if (this.#feeds.delete(response.token)) this.#stop(response.token);
+      if (this.#feeds.delete(response.token)) this.host.connection.stop(response.token);
     };
     return { next: () => pending(next), close: () => pending(close) };
   }
 
   #closeLast(): void {
-    if (this.last?.response.isPartial) this.#stop(this.last.response.token);
+    if (this.last?.response.isPartial) this.host.connection.stop(this.last.response.token);
     this.last = undefined;
-  }
-
-  #stop(token: number): void {
-    this.host.connection.stop(token).catch(() => undefined); // it may have ended already
   }
 }

@@ -1,0 +1,110 @@
+"""Each repair works while an application keeps writing the same rows, and loses none of its writes."""
+
+import pytest
+
+from integration.kit.console import capture, counting_visits, edit_cell, last_query, now
+from integration.kit.waiting import wait_until
+
+pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
+
+DOCUMENT = "data/test/people?doc=0"
+
+
+@pytest.fixture
+def spoiled(conn, people):
+    """Returns the time before an update that has spoiled all names, and its query ID."""
+    people.update({"visits": 0, "address": {"city": "Bonn", "zip": "53111"}}).run(conn)
+    before = now()
+    people.update({"name": "wrong", "address": {"city": "wrong"}}).run(conn)
+    return before, last_query(conn)
+
+
+def open_versions(page):
+    browser = page(DOCUMENT)
+    browser.until(".versions", "wrong")
+    return browser
+
+
+def click_in_spoiled_version(browser, selector):
+    browser.js("[...document.querySelectorAll('.versions li')].find(one => /wrong/.test(one.innerText)).id = 'spoiled'")
+    browser.click(f"#spoiled {selector}")
+
+
+@pytest.mark.parametrize(
+    ("button", "name", "city"),
+    [
+        ("[aria-label='Revert name']", "P0", "wrong"),
+        ("[aria-label='Revert address.city']", "wrong", "Bonn"),
+        ("button.link", "P0", "Bonn"),
+    ],
+)
+def test_field_or_change_is_reverted(button, name, city, server, conn, people, spoiled, page):
+    browser = open_versions(page)
+    with counting_visits(server, people) as visits:
+        browser.until("[aria-label=Versions]", r"Show \d\d+ newer versions")
+        capture(browser, "busy-document")
+        click_in_spoiled_version(browser, button)
+        browser.click("text=Apply")
+        browser.until(".toast", "reverted")
+        browser.until(".versions", "wrong")
+    row = people.get(0).without("id", "age").run(conn)
+    assert row == {"name": name, "address": {"city": city, "zip": "53111"}, "visits": len(visits)}
+
+
+def test_version_is_restored(server, conn, people, spoiled, page):
+    browser = open_versions(page)
+    with counting_visits(server, people):
+        browser.until("[aria-label=Versions]", "newer versions")
+        browser.click(".versions li:nth-last-child(2) .version")
+        browser.click("text=Restore this version")
+        browser.click("text=Apply")
+        browser.until(".toast", "Restored the version")
+    assert people.get(0).pluck("name", {"address": "city"}).run(conn) == {"name": "P0", "address": {"city": "Bonn"}}
+
+
+def test_document_and_cell_are_edited(server, conn, people, spoiled, page):
+    with counting_visits(server, people) as visits:
+        browser = page(DOCUMENT)
+        browser.click("text=Edit")
+        browser.until(".drawer textarea")
+        browser.fill(".drawer textarea", browser.js("return find('.drawer textarea').value").replace("wrong", "right"))
+        seen = len(visits)
+        wait_until(lambda: len(visits) > seen + 1)
+        browser.click("text=Save")
+        browser.until(".drawer .tree", "right")
+        edit_cell(page("data/test/people"), 0, "age", "77")
+        browser.until(".toast", "Saved age")
+    assert people.get(0).pluck("name", "age", "visits").run(conn) == {"name": "right", "age": 77, "visits": len(visits)}
+
+
+def test_query_is_undone(server, conn, people, spoiled, page):
+    with counting_visits(server, people) as visits:
+        browser = page(f"time/{spoiled[1]}")
+        browser.click("text=Undo 30 rows")
+        browser.until("#main", "Done: 30 rows")
+    assert people.order_by("id")["name"].run(conn) == [f"P{n}" for n in range(30)]
+    assert people.get(0)["visits"].run(conn) == len(visits)
+
+
+def test_table_is_restored_in_place(server, conn, people, spoiled, page):
+    with counting_visits(server, people):
+        browser = page(f"time?at={spoiled[0]}")
+        browser.click("#main a.main + button")
+        browser.until(".dialog option:nth-child(3)")
+        browser.fill(".dialog select", "test.people")
+        browser.click("text=In place")
+        browser.click("text=Replace")
+        browser.until(".dialog [role=status]", "restored|changed")
+    assert people.order_by("id")["name"].run(conn) == [f"P{n}" for n in range(30)]
+
+
+@pytest.mark.parametrize("button", ["Delete", "Erase …"])
+def test_document_is_removed(button, server, conn, people, spoiled, page):
+    with counting_visits(server, people):
+        browser = page(DOCUMENT)
+        browser.click(f"text={button}")
+        if button != "Delete":
+            browser.fill(".dialog [name=confirm]", "test.people")
+        browser.click(".dialog footer .danger")
+        wait_until(lambda: people.get(0).run(conn) is None)
+    assert people.count().run(conn) == 29
