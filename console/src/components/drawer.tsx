@@ -25,11 +25,12 @@ import { Toasts, useModal } from './toasts';
 import { RestoreVersionDialog, RevertDialog, type Version, Versions, type RevertRequest } from './versions';
 
 const FIRST_VERSIONS = 25;
+const MAX_GROWN_VERSIONS = 1000; // without a request for older ones
 const MAX_VERSIONS = 100_000;
 /** After this many changes, the list of versions stands still, so that one of a busy document can be clicked. */
 const FOLLOWED_CHANGES = 3;
 
-/** A document's versions. Loading them again adds the newer ones, and drops none that is listed. */
+/** A document's versions. Loading them again adds the newer ones to those that are listed. */
 function useVersions({ db, table, key }: DocumentRef) {
   const now = useRef({ limit: FIRST_VERSIONS, isLocal: true, changes: 0 }).current; // opening does not search the vaults
   const [unlisted, setUnlisted] = useState(0);
@@ -44,7 +45,7 @@ function useVersions({ db, table, key }: DocumentRef) {
     ON_REQUEST,
   );
   const noteChanges = (changes: number): void => {
-    now.limit += changes;
+    now.limit = Math.max(now.limit, Math.min(now.limit + changes, MAX_GROWN_VERSIONS));
     now.changes += changes;
     if (now.changes <= FOLLOWED_CHANGES) past.reload();
     else setUnlisted(old => old + changes);

@@ -67,6 +67,8 @@ function remedyOf({ type, info }: IssueRow): Remedy | undefined {
     const link = href(['data', db, table, 'settings'], { expiry: 'resume' });
     return { text: tables.length > 1 ? `Resume for ${tables[0]}` : 'Resume', link };
   }
+  if (type === 'rows_never_expire' && may('config', db, table))
+    return { text: 'View the row expiry', link: href(['data', db, table, 'settings']) };
   const [, text, page] = LINKS.find(([types]) => types.test(type)) ?? [];
   return text && page && canOpen(page) ? { text, link: href([page]) } : undefined;
 }

@@ -91,8 +91,8 @@ export class Connection {
   }
 
   /** Fetches the next batch. */
-  next(token: number, signal?: AbortSignal): Promise<QueryResponse> {
-    return this.#request(token, `[${CONTINUE}]`, { signal }).catch((error: Error) => {
+  next(token: number, patience?: Patience): Promise<QueryResponse> {
+    return this.#request(token, `[${CONTINUE}]`, patience).catch((error: Error) => {
       throw error.message === NOT_OPEN
         ? new QueryError('The server has closed this result. Run the query again.')
         : error;

@@ -3,11 +3,11 @@
 // A query may rightly take an hour, so a request's deadline counts from the server's last response to any request.
 // After a few silent seconds, a liveness probe asks for one. If the probe fails too, the server counts as unreachable:
 //
-//     last response ── 3.5 s ── probe ── 5 s ── unreachable; reads fail ── … ── at 60 s, patient requests fail
+//     last response ── 3.5 s ── probe ── 4 s ── unreachable; reads fail ── … ── at 60 s, patient requests fail
 import { signal } from '@preact/signals';
 
 const QUIET_MS = 3500,
-  PROBE_MS = 5000,
+  PROBE_MS = 4000,
   RETRY_MS = 500,
   PATIENCE_MS = 60_000;
 const GATEWAY_ERRORS = new Set([502, 504]); // of a reverse proxy

@@ -62,7 +62,7 @@ export async function runQuery<T>(term: Term, options: Record<string, Raw> = {},
     if (response.isValue) return response.items[0] as T;
     const items = response.items;
     while (response.isPartial) {
-      response = await connection.next(response.token, patience.signal);
+      response = await connection.next(response.token, patience);
       for (const item of response.items) items.push(item);
     }
     return items as T;
@@ -77,12 +77,13 @@ export async function* batchesOf(
   options: Record<string, Raw>,
   signal: AbortSignal,
 ): AsyncGenerator<unknown[]> {
+  const patience = { signal, isPatient: true }; // a long export should not start over
   let open = 0;
   try {
-    let response = await connection.start(term, options, { signal, onToken: token => (open = token) });
+    let response = await connection.start(term, options, { ...patience, onToken: token => (open = token) });
     while (response.isPartial) {
       yield response.items;
-      response = await connection.next(open, signal);
+      response = await connection.next(open, patience);
     }
     open = 0;
     yield response.isValue ? (response.items[0] as unknown[]) : response.items;

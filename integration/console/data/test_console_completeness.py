@@ -47,6 +47,8 @@ def test_expiry_says_which_rows_it_cannot_delete(conn, people, page):
     assert "but not for all rows" in browser.until(".expiry", "30 rows will never expire")
     browser.js("find('.expiry').scrollIntoView()")
     capture(browser, "never-expiring")
+    page("overview").click("text=View the row expiry")
+    browser.until(".expiry", "will never expire")
 
 
 def test_duplicates_of_a_unique_index_are_opened(conn, people, page):

@@ -8,7 +8,8 @@ from rethinkdb import r
 
 from integration.kit.branches import enter, make
 from integration.kit.clusters import Cluster, branch_port_flags
-from integration.kit.console import address, capture, now, paste
+from integration.kit.console import address, capture, now, paste, run
+from integration.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 
@@ -139,6 +140,23 @@ def test_diff_of_a_branch_is_shown_and_a_change_reverted(server, conn, people, p
         assert browser.errors() == []
     finally:
         BRANCHES.delete().run(conn)
+
+
+def test_schema_is_json_in_a_diff_and_a_deleted_branch_writes_nothing(conn, people, page):
+    branch = BRANCHES.insert({"name": "staging"}, return_changes=True)["changes"][0]["new_val"].run(conn)
+    try:
+        with enter(branch) as inside:
+            people.config().update({"schema": {"required": ["name"]}}).run(inside)
+        browser = page("branches/staging")
+        browser.until("[aria-label=Schema]", re.escape('→ {"required":["name"]}'))
+        capture(browser, "branch-schema")
+        page("branches").click("text=Query")
+        run(browser, "r.table('people').count()")
+        browser.until(".results", "30")
+    finally:
+        BRANCHES.delete().run(conn)
+    wait_until(lambda: run(browser, "r.table('people').insert({})") or "does not exist" in browser.text("#main .error"))
+    assert not browser.exists(".written")
 
 
 def test_only_admin_opens_a_branch(server, conn, page):

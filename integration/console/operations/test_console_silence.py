@@ -34,7 +34,7 @@ def test_frozen_member_is_not_shown_as_healthy(browser, tmp_path):
         with frozen(leader.process):
             assert seconds_until_alarm(browser) < 10
             assert "voters are responding" not in browser.until("#main", "The state of the cluster is unknown")
-            capture(browser, "frozen-cluster")
+            capture(browser, "frozen-leader")
         browser.until("#main", "3 of 3 voters are responding")
 
         paused.pause()
@@ -54,9 +54,8 @@ def test_page_notices_a_frozen_server_and_recovers(path, server, conn, people, p
         assert seconds_until_alarm(browser) < 10
         if path == "explore":  # it states nothing until a query runs
             run(browser, "r.expr(7).mul(6)")
-        else:
-            shown = browser.until("#main", SILENT) if "time" not in path else browser.text("#main")
-            assert "All good" not in shown
+        elif path != "time/{query}":  # a finished preview is not read again
+            assert "All good" not in browser.until("#main", SILENT)
         capture(browser, f"frozen-{re.sub(r'\W', '-', path)}")
     browser.until_gone(ALARM)
     wait_until(lambda: SILENT not in browser.text())
@@ -73,6 +72,34 @@ def test_pages_that_are_opened_during_the_silence_say_so(server, people, page):
             browser.js("location.hash = arguments[0]", f"#/{path}")
             browser.until("#main", SILENT)
     browser.until("#main h1", "Logs")
+
+
+def test_poll_that_gets_no_response_is_given_up(page):
+    browser = page("cluster")
+    browser.until(".headline", "Single server")
+    browser.js(
+        """const send = fetch;
+        window.isLost = true;
+        window.fetch = (url, init) =>
+          isLost && init?.body instanceof Uint8Array && new TextDecoder().decode(init.body).includes('"members"')
+            ? new Promise((_, fail) => init.signal.addEventListener('abort', fail))
+            : send(url, init)"""
+    )
+    assert "unknown" in browser.until("#main", "has not answered within 8 seconds")
+    browser.js("window.isLost = false")
+    browser.until(".headline", "Single server")
+
+
+def test_write_outlasts_a_pause_of_the_server(server, conn, people, page):
+    browser = page("data/test/people")
+    browser.click("text=Document")
+    browser.fill(".dialog textarea", '{"who": "ann"}')
+    with frozen(server):
+        browser.click("text=Insert")
+        browser.until(".dialog [role=status].bad:not(.syntax)", "Still trying")
+        capture(browser, "frozen-write")
+    browser.until_gone(".dialog")
+    assert list(people["who"].run(conn)) == ["ann"]
 
 
 def test_slow_queries_on_all_connections_are_no_silence(page):
