@@ -38,6 +38,7 @@ nav:
       - Unique indexes: docs/unique-indexes.md
       - Row expiry: docs/row-expiry.md
       - Concurrent writes: docs/concurrent-writes.md
+      - Repeat a write safely: docs/retries.md
       - Atomic queries: docs/atomic-queries.md
       - Changefeeds: docs/changefeeds.md
       - The change stream: docs/change-stream.md

@@ -8,8 +8,14 @@ declare module 'rethinkdb-ts/lib/types.js' {
     atomic?: boolean;
     /** Reads the data at a recovery target, such as '-10m', 'index:48210' or a time. */
     at?: string | Date | RDatum<Date>;
+    /** Makes the query safe to repeat: a repeat with this key writes nothing, and returns the first result. */
+    idempotencyKey?: string;
+    /** Unix time in seconds after which the key is forgotten, and the query is refused. */
+    idempotencyDeadline?: number;
     /** Labels the query's writes in the query history. */
     queryLabel?: string;
+    /** Names and values that the query history records with the query's writes. */
+    tags?: Record<string, string>;
     /** Reads from the snapshot with this ID in `rethinkdb.views`. */
     view?: string;
   }

@@ -4,14 +4,15 @@ An effect is a tuple whose first item is its kind. A `Batch` holds the effects o
 Replaying batches in log order gives the same state on every server and in every restore, without evaluating ReQL.
 
 Format version 1 (MessagePack) is [1, time_ms, [effect, ...]], where each effect is an array with the fields listed in
-`effect_types`. Version 2 is used only for a single PUT_ROWS effect. Readers reject unknown versions.
+`effect_types`. Version 2 is used only for a single PUT_ROWS effect. Version 3 has a fourth item, the changes of
+receipts (`model/receipts`), and may have no effects. Readers reject unknown versions.
 
 PUT_ROWS packs many PUT_ROW effects. `decode` expands it; `decode_stored` leaves it packed, for callers with a bulk
 path.
 """
 
 from collections import deque
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -25,6 +26,8 @@ from rewinddb.model.undecodable import UNDECODABLE
 
 FORMAT_VERSION: Final = 1
 PACKED_FORMAT_VERSION: Final = 2
+RECEIPTS_FORMAT_VERSION: Final = 3
+WITH_RECEIPTS: Final = 0x94  # the first byte of a payload of that version: an array of four items, in MessagePack
 
 
 PUT_ROW: Final = int(Kind.PUT_ROW)
@@ -39,13 +42,22 @@ class Batch(NamedTuple):
     effects: list[Effect]
 
 
+class _Payload[Effects](msgspec.Struct, array_like=True, gc=False):
+    """The start of a payload of any version. Further items are skipped."""
+
+    version: int
+    time_ms: int
+    effects: Effects
+
+
 _STORED_ITEMS: Final = 3  # of a PUT_ROWS effect
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _PACKED_HEADER: Final = bytes((0x93, PACKED_FORMAT_VERSION))  # of an array of three items, in MessagePack
-_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[tuple[Any, ...]]])
-_HEADER_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw])
-_RAW_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, list[msgspec.Raw]])
+_DECODER: Final = msgspec.msgpack.Decoder(_Payload[list[tuple[Any, ...]]])
+_HEADER_DECODER: Final = msgspec.msgpack.Decoder(_Payload[msgspec.Raw])
+_RAW_DECODER: Final = msgspec.msgpack.Decoder(_Payload[list[msgspec.Raw]])
+_RECEIPTS_DECODER: Final = msgspec.msgpack.Decoder(tuple[int, int, msgspec.Raw, list[tuple[bytes, bytes | None]]])
 _ENCODED_ROW_KINDS: Final = tuple(bytes((kind,)) for kind in RowEffect.kinds)
 _MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 
@@ -55,14 +67,18 @@ _MAX_BUFFER_BYTES: Final = 1 << 20  # larger buffers are not pooled
 _BUFFERS: Final[deque[bytearray]] = deque()
 
 
-def encode(effects: list[Effect], time_ms: int) -> bytes:
+def encode(effects: list[Effect], time_ms: int, receipts: Sequence[tuple[bytes, bytes | None]] = ()) -> bytes:
     """Encodes the payload of one log entry."""
     version = PACKED_FORMAT_VERSION if effects and effects[0][0] == PUT_ROWS else FORMAT_VERSION
     try:
         buffer = _BUFFERS.pop()
     except IndexError:
         buffer = bytearray()
-    _ENCODER.encode_into((version, time_ms, effects), buffer)
+    if receipts:
+        assert version == FORMAT_VERSION
+        _ENCODER.encode_into((RECEIPTS_FORMAT_VERSION, time_ms, effects, receipts), buffer)
+    else:
+        _ENCODER.encode_into((version, time_ms, effects), buffer)
     payload = bytes(buffer)
     if len(payload) <= _MAX_BUFFER_BYTES:
         _BUFFERS.append(buffer)
@@ -91,15 +107,16 @@ def decode_for_tables(payload: bytes, table_ids: Container[int]) -> Batch:
 def decode_stored(payload: bytes) -> Batch:
     """As `decode`, but packed rows stay packed."""
     try:
-        version, time_ms, effects = _DECODER.decode(payload)
+        decoded = _DECODER.decode(payload)
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
+        raise _invalid_batch(payload, error) from error
+    version, effects = decoded.version, decoded.effects
     if version == PACKED_FORMAT_VERSION:
         if len(effects) != 1 or len(effects[0]) != _STORED_ITEMS or effects[0][0] != PUT_ROWS:
             raise Corrupt(f"a log entry of {len(payload)} bytes in batch format {version} does not hold packed rows")
-    elif version != FORMAT_VERSION:
+    elif version != FORMAT_VERSION and version != RECEIPTS_FORMAT_VERSION:
         raise Corrupt(
-            f"a log entry has batch format {version}; this version reads up to {PACKED_FORMAT_VERSION}",
+            f"a log entry has batch format {version}; this version reads up to {RECEIPTS_FORMAT_VERSION}",
             "Use a newer version of RewindDB with this data directory.",
         )
     for effect in effects:
@@ -107,7 +124,19 @@ def decode_stored(payload: bytes) -> Batch:
         if is_put and effect[1].__class__ is int and effect[2].__class__ is effect[3].__class__ is bytes:
             continue
         _check_effect(effect, version)
-    return Batch(time_ms, effects)
+    return Batch(decoded.time_ms, effects)
+
+
+def _invalid_batch(payload: bytes, error: Exception) -> Corrupt:
+    return Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}")
+
+
+def receipts_in(payload: bytes) -> list[tuple[bytes, bytes | None]]:
+    """Returns the changes of receipts in a log entry's payload, which may be empty. Raises Corrupt."""
+    try:
+        return _RECEIPTS_DECODER.decode(payload)[3] if payload and payload[0] == WITH_RECEIPTS else []
+    except UNDECODABLE as error:
+        raise _invalid_batch(payload, error) from error
 
 
 def _check_effect(effect: RawEffect, version: int) -> None:
@@ -172,15 +201,15 @@ def has_row_effects(payload: bytes) -> bool:
     Only the first and the last effect are checked: an entry with rows has its other effects before or after them.
     """
     try:
-        effects = _RAW_DECODER.decode(payload)[2]
+        effects = _RAW_DECODER.decode(payload).effects
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
+        raise _invalid_batch(payload, error) from error
     return bool(effects) and all(bytes(memoryview(one)[1:2]) in _ENCODED_ROW_KINDS for one in (effects[0], effects[-1]))
 
 
 def time_of(payload: bytes) -> int:
     """The `time_ms` of the batch in a log entry's payload, without decoding its effects; raises Corrupt."""
     try:
-        return _HEADER_DECODER.decode(payload)[1]
+        return _HEADER_DECODER.decode(payload).time_ms
     except UNDECODABLE as error:
-        raise Corrupt(f"a log entry of {len(payload)} bytes is not a valid batch: {error}") from error
+        raise _invalid_batch(payload, error) from error

@@ -19,8 +19,8 @@ messages and the path (backtrace) of the failing term. `RewindError` and its sub
 """
 
 from collections.abc import Callable
-from enum import Enum, auto
-from typing import ClassVar, Final, Self
+from enum import Enum, StrEnum, auto
+from typing import Any, ClassVar, Final, Self
 
 Frame = int | str
 Path = tuple[Frame, ...]
@@ -50,6 +50,16 @@ class Cause(Enum):
     TRANSIENT = auto()  # an event that passes by itself, such as a failover
 
 
+class ErrorCode(StrEnum):
+    """Names the errors of idempotency keys for programs. See docs/retries.md."""
+
+    KEYS_UNAVAILABLE = auto()
+    KEY_REUSED = auto()
+    KEY_EXPIRED = auto()
+    PARTLY_APPLIED = auto()
+    RESULT_NOT_KEPT = auto()
+
+
 class ReqlError(Exception):
     """An error sent to the driver.
 
@@ -57,11 +67,16 @@ class ReqlError(Exception):
         path: The backtrace of the failing term, or None until it is known.
         at: The argument index or optarg name of the running term that caused the error; the compiler turns it into a
             path. None blames the term itself. THE_TERM does too, whichever argument was being examined.
+        written: Whether its query has written. None if that is unknown.
+        query_id: That of its query, if that has written.
     """
 
     response_type: ClassVar[int] = 18
     error_type: ClassVar[int | None] = None
     cause = Cause.QUERY
+    written: bool | None = False
+    code: ErrorCode | None = None
+    query_id: str | None = None
 
     def __init__(self, message: str, path: Path | None = None, at: Frame | None = None) -> None:
         if len(message) > MAX_REQL_MESSAGE and not isinstance(self, ReqlUserError):  # `r.error` gives its own text
@@ -82,6 +97,10 @@ class ReqlError(Exception):
     def caused_by(self, cause: Cause) -> Self:
         """Sets the cause, where it is not the usual one of the class."""
         self.cause = cause
+        return self
+
+    def with_outcome(self, *, written: bool | None, code: ErrorCode | None = None, query_id: str | None = None) -> Self:
+        self.written, self.code, self.query_id = written, code, query_id
         return self
 
 
@@ -122,6 +141,7 @@ class ReqlOpFailedError(ReqlRuntimeError):
 class ReqlOpIndeterminateError(ReqlRuntimeError):
     error_type = 4_200_000
     cause = Cause.TRANSIENT
+    written = None
 
 
 class ReqlUserError(ReqlRuntimeError):
@@ -134,6 +154,19 @@ class ReqlEmptyUserError(ReqlQueryLogicError):
 
 class ReqlPermissionError(ReqlRuntimeError):
     error_type = 6_000_000
+
+
+def encode_reql_error(error: ReqlError) -> tuple[str, str, list[Frame] | None]:
+    """Returns the class name, message and path of an error. The class is the nearest one that this module defines."""
+    name = next(kind.__name__ for kind in type(error).__mro__ if globals().get(kind.__name__) is kind)
+    return name, error.message, None if error.path is None else list(error.path)
+
+
+def decode_reql_error(name: str, message: str, path: list[Any] | None) -> ReqlError:
+    kind = globals().get(name)
+    if isinstance(kind, type) and issubclass(kind, ReqlError):
+        return kind(message, None if path is None else tuple(path))
+    return ReqlInternalError(message)
 
 
 def wrong_name(message: str) -> ReqlOpFailedError:

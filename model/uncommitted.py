@@ -23,6 +23,10 @@ class UncommittedEntries:
         self._count += 1
         return self._resolve
 
+    @property
+    def are_applied(self) -> bool:
+        return not self._count and self._error is None
+
     def when_applied(self, done: Done) -> None:
         """Calls `done` once all entries have an outcome, with the error of the first that may be lost."""
         if self._count:

@@ -3,7 +3,7 @@
 A frame in either direction is a token (8 bytes) and a length (4 bytes), both little-endian, followed by that many bytes
 of JSON. A query is [type], [type, term] or [type, term, optargs]. A response is
 
-    {"t":type, "e":error type, "r":[items], "b":[backtrace], "p":profile, "n":[notes]}
+    {"t":type, "e":error type, "r":[items], "b":[backtrace], "p":profile, "n":[notes], "outcome":{...}}
 
 A request body is copied once from the socket's data. Response items are already JSON text; they are joined, never
 parsed.
@@ -19,6 +19,7 @@ import orjson
 
 from rewinddb.model.errors import MAX_MESSAGE, ReqlClientError, ReqlError, ReqlResourceLimitError
 from rewinddb.model.undecodable import UNDECODABLE
+from rewinddb.proxy.outcomes import outcome_of
 from rewinddb.reql.context.responses import ARRAY, ATOM, PARTIAL, SEQUENCE, Response
 from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, SERVER_INFO, START, STOP, parse_query
 
@@ -289,13 +290,14 @@ def frame_header(token: int, body: bytes) -> bytes:
     return _pack(token, len(body))
 
 
-def error_frame(token: int, error: ReqlError) -> bytes:
-    """The response frame for an error, with its type (runtime errors only) and backtrace."""
+def error_frame(token: int, error: ReqlError, query: bytes = b"") -> bytes:
+    """The response frame for an error of `query`, with its type (runtime errors only), backtrace and outcome."""
     response: dict[str, Any] = {"t": error.response_type}
     if error.error_type is not None:
         response["e"] = error.error_type
     response["r"] = [error.message]
     response["b"] = list(takewhile(lambda frame: len(str(frame)) <= MAX_MESSAGE, error.path or ()))  # keys can be long
+    response["outcome"] = outcome_of(error, query)
     try:
         body = orjson.dumps(response)
     except TypeError:  # a lone surrogate in the message

@@ -14,7 +14,7 @@ import msgspec
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.errors import STREAM_LOST, NotLeader, ReqlError, ReqlOpIndeterminateError, ReqlResourceLimitError
+from rewinddb.model.errors import STREAM_LOST, NotLeader, ReqlError, ReqlResourceLimitError
 from rewinddb.model.users import USERS, Login
 from rewinddb.proxy.clients import RunningQuery
 from rewinddb.proxy.connection_order import ConnectionOrder, RefusedChains
@@ -24,6 +24,7 @@ from rewinddb.proxy.forward_protocol import (
     ANSWER,
     ERROR,
     NOREPLY,
+    REPORTS_OUTCOME,
     RETRY_INTERVAL_S,
     RETURNS_EMPTY,
     FeedOrder,
@@ -34,7 +35,7 @@ from rewinddb.proxy.forward_protocol import (
 from rewinddb.proxy.frames import as_atom
 from rewinddb.proxy.logins import login_revoked
 from rewinddb.proxy.query_start import QueryEntryPoint
-from rewinddb.proxy.session import KILLED
+from rewinddb.proxy.session import KILLED, interruption_error
 from rewinddb.reql.context.noreply_order import connection_of
 from rewinddb.reql.context.responses import (
     ATOM,
@@ -101,6 +102,7 @@ class ServedQueries:
             login=login,
         )
         query = _ServedQuery(self, member, number, body, context)
+        query.reports_outcome = bool(flags & REPORTS_OUTCOME)
         if chain is not None or (self._queues and connection_of(context) in self._queues):
             query.chain, context.needs_fiber = chain, True
         text = query.start(number, body, context)
@@ -189,6 +191,7 @@ class _ServedQuery(QueryEntryPoint):
     """A query that another server forwarded to this one. It acts as its own `QueryEntryPoint`."""
 
     chain: tuple[int, int] | None = None  # as in START
+    reports_outcome = False
 
     def __init__(self, owner: ServedQueries, member: int, number: int, body: bytes, context: QueryContext) -> None:
         super().__init__(owner.local, owner.pool)
@@ -221,7 +224,7 @@ class _ServedQuery(QueryEntryPoint):
 
     def kill(self, message: str) -> None:
         """Cancels the query. The driver receives the message in its pending or next response."""
-        self._kill_error = ReqlOpIndeterminateError(message)
+        self._kill_error = interruption_error(message)
         if self.fiber is not None:
             self._owner.pool.interrupt(self, message)
         elif self._cursor is not None:
@@ -290,8 +293,7 @@ class _ServedQuery(QueryEntryPoint):
             return
         error = self._kill_error if self._kill_error is not None else error
         if error is not None:
-            name, message, path = encode_error(error)
-            reply: tuple[Any, ...] = (ERROR, self._number, name, message, path)
+            reply: tuple[Any, ...] = (ERROR, self._number, *encode_error(error, with_outcome=self.reports_outcome))
         else:
             assert answer is not None
             reads = (answer.rows_read, answer.index_used)

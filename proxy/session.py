@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, Protocol
 
 from rewinddb.model.errors import (
+    Cause,
     ReqlClientError,
     ReqlError,
     ReqlOpIndeterminateError,
@@ -346,11 +347,11 @@ class Session:
         actions: list[Action] = []
         if not query.noreply and not self.is_closed:
             if isinstance(error, ReqlError):
-                actions.append(error_frame(query.token, error))
+                actions.append(error_frame(query.token, error, query.body))
             elif query.stopping and query.killed is None:
                 actions.append(end_frame(query.token))
             else:
-                actions.append(error_frame(query.token, ReqlOpIndeterminateError(error.message)))
+                actions.append(error_frame(query.token, interruption_error(error.message), query.body))
         self._end(query, actions)
         return actions
 
@@ -449,7 +450,7 @@ class Session:
             if query.noreply and query.killed == SHUTTING_DOWN:
                 return []  # this feed ends with its connection
             del self.queries[token]
-            return [error_frame(token, ReqlOpIndeterminateError(query.killed))]
+            return [error_frame(token, interruption_error(query.killed), query.body)]
         return [self._run_again(query, noreply)]
 
     def _run_again(self, query: Query, noreply: bool) -> Query:
@@ -522,6 +523,11 @@ class Session:
         if query.cursor is not None:
             actions.append(Close(query.cursor))
             query.cursor = None
+
+
+def interruption_error(message: str) -> ReqlError:
+    """The error of a query that was ended from outside. Only after a shutdown is it meant to run again."""
+    return ReqlOpIndeterminateError(message).caused_by(Cause.TRANSIENT if message == SHUTTING_DOWN else Cause.SERVER)
 
 
 def _duplicate_token_error(token: int) -> bytes:

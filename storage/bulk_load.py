@@ -11,6 +11,8 @@ with LZ4 and 2.7 s with the engine's Zstandard.
 import shutil
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -18,12 +20,14 @@ from rocksdict import DBCompressionType, Options, SstFileWriter
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.errors import Corrupt
+from rewinddb.model.receipts import ReceiptChange
 from rewinddb.operating_system.os_calls import sync_path
 from rewinddb.operating_system.paths import exists
 from rewinddb.storage.catalog_documents import save_catalog
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.receipts import write_sets
+from rewinddb.storage.rocks import RocksEngine, outlasting_stalls
 from rewinddb.storage.rocks_errors import convert_error
 from rewinddb.storage.rocks_options import DEFAULT_SETTINGS, RocksSettings, database_options
 
@@ -180,19 +184,20 @@ class BulkLoad:
             _finish(self._writer)
             self._writer = None
 
-    def finish(self, catalog: Catalog, applied_index: int) -> None:
-        """Durably completes the directory with rows, counts, catalog and applied index. Indexes are built later."""
+    def finish(self, catalog: Catalog, applied_index: int, receipts: Iterable[ReceiptChange] = ()) -> None:
+        """Durably completes the directory with the rest of a state. Indexes are built later."""
         self._end_file()
-        engine = RocksEngine(self._loading / "engine", self._settings)
-        if self._files:
-            engine.ingest(self._files)
-        last = WriteSet()
-        save_catalog(last, catalog)
-        for table_id, count in self.counts.items():
-            last.put(count_key(table_id), count.to_bytes(8, "big"))
-        engine.write(last, applied_index)
-        engine.flush()
-        engine.close()
+        with closing(RocksEngine(self._loading / "engine", self._settings)) as engine:
+            if self._files:
+                engine.ingest(self._files)
+            for part in write_sets(receipts):
+                outlasting_stalls(partial(engine.write, part, applied_index))
+            last = WriteSet()
+            save_catalog(last, catalog)
+            for table_id, count in self.counts.items():
+                last.put(count_key(table_id), count.to_bytes(8, "big"))
+            outlasting_stalls(partial(engine.write, last, applied_index))
+            engine.flush()
         (self._loading / "engine").rename(self._directory)
         sync_path(self._directory)
         sync_path(self._directory.parent)

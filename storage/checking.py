@@ -29,7 +29,15 @@ from rewinddb.storage.catalog_documents import (
 )
 from rewinddb.storage.engine import scan
 from rewinddb.storage.frozen_copy import stand_in
-from rewinddb.storage.layout import PREFIX_BYTES, STARTUP_RANGES, count_key, prefix_end, sindex_prefix, table_prefix
+from rewinddb.storage.layout import (
+    PREFIX_BYTES,
+    RECEIPTS_PREFIX,
+    STARTUP_RANGES,
+    count_key,
+    prefix_end,
+    sindex_prefix,
+    table_prefix,
+)
 from rewinddb.storage.manifest import CURRENT, wrap_file
 from rewinddb.storage.rocks import RocksReader, has_database
 from rewinddb.storage.rocks_errors import damage_error
@@ -157,6 +165,7 @@ def _objects(catalog: Catalog) -> Iterator[tuple[bytes, str]]:
     for table in catalog.stored_tables.values():
         for index in table.indexes.values():
             yield sindex_prefix(index.index_id), f"the index {index.name} of {table_name(catalog, table)}"
+    yield RECEIPTS_PREFIX, "the idempotency keys"
 
 
 def files_with_dropped_keys(reader: RocksReader) -> list[Path]:

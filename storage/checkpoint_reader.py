@@ -16,6 +16,7 @@ from rewinddb.storage.layout import (
     COUNTS_HIGH,
     COUNTS_LOW,
     PREFIX_BYTES,
+    RECEIPTS_PREFIX,
     id_in_key,
     omitted_key,
     prefix_end,
@@ -95,6 +96,10 @@ class CheckpointReader:
     def entries(self, index_id: int, block_bytes: int = BLOCK_BYTES) -> Iterator[tuple[list[bytes], list[bytes]]]:
         """Like `blocks`, for the stored keys and values of a secondary index."""
         return self._read(sindex_prefix(index_id), b"", b"", block_bytes)
+
+    def receipts(self) -> Iterator[tuple[list[bytes], list[bytes]]]:
+        """Like `blocks`, for the IDs and the stored values of receipts (`storage/receipts`)."""
+        return self._read(RECEIPTS_PREFIX, b"", b"", BLOCK_BYTES)
 
     def _read(
         self, prefix: bytes, low: bytes, high: bytes, block_bytes: int

@@ -8,6 +8,8 @@
     c9                           catalog: the next free ID
     i index_id  key pk tag       secondary index entry -> primary key bytes
     i index_id  FF kind pk       a row that the index omits -> 01
+    k 0 receipt_id               receipt of an idempotency key: its expiry and record   (storage/receipts)
+    k 1 expiry receipt_id        the same receipt, by the time of its expiry -> nothing
     m ...                        engine metadata: applied index, format
     n table_id                   row count, 8 bytes
     o index_id                   present when the index's list of omitted rows is complete
@@ -30,6 +32,8 @@ OMITTED_HIGH: Final = b"p"
 READY_LOW: Final = b"y"
 READY_HIGH: Final = b"z"
 STARTUP_RANGES: Final = ((CATALOG_LOW, CATALOG_HIGH), (COUNTS_LOW, OMITTED_HIGH), (READY_LOW, READY_HIGH))
+RECEIPTS_PREFIX: Final = b"k\0\0\0\0"
+EXPIRIES_PREFIX: Final = b"k\0\0\0\1"
 UNUSED_PREFIX: Final = b"~"  # no value is stored from here on
 PREFIX_BYTES: Final = 5  # of rows and of secondary index entries
 

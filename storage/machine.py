@@ -19,7 +19,7 @@ has rows appear with its last part.
 """
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from functools import partial
@@ -31,7 +31,17 @@ from typing import Final, NamedTuple
 
 from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.clocks import MonotonicClock
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, expand_packed, packed_contents
+from rewinddb.model.effect import (
+    DELETE_ROW,
+    PUT_ROW,
+    PUT_ROWS,
+    WITH_RECEIPTS,
+    Effect,
+    decode_stored,
+    expand_packed,
+    packed_contents,
+    receipts_in,
+)
 from rewinddb.model.effect_types import (
     CreateTable,
     DropIndex,
@@ -44,6 +54,7 @@ from rewinddb.model.effect_types import (
 )
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction
+from rewinddb.model.receipts import ReceiptChange
 from rewinddb.operating_system.garbage_collector import COLLECTOR
 from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.storage import catalog_documents
@@ -52,6 +63,7 @@ from rewinddb.storage.engine import Engine, WriteSet, may_have_keys
 from rewinddb.storage.entry_batch import EntryBatch
 from rewinddb.storage.index_builds import IndexBuilds
 from rewinddb.storage.layout import PREFIX_BYTES, count_key, ready_key, sindex_prefix, table_prefix
+from rewinddb.storage.receipts import stage_receipts, write_sets
 from rewinddb.storage.replaced_rows import ReplacedRowHistory
 from rewinddb.storage.rows import LiveStore
 from rewinddb.storage.sindex import IndexedTable, Sindex
@@ -296,15 +308,17 @@ class Machine:
                     return
                 effects = expand_packed(effects[0])
             elif len(effects) > LARGE_CATALOG_EFFECTS and not any(map(RowEffect.includes, effects)):
-                self._begin_catalog_entry(log_index, time_ms, effects)
+                self._begin_catalog_entry(log_index, time_ms, effects, receipts_in(payload))
                 return
         if may_divide := len(effects) > UNDIVIDED_EFFECTS or len(payload) > PART_BYTES:
             self._write_earlier_entries()
-            if len(effects) > LARGE_EFFECTS and self.time_slice_s is not None:
-                self._large = entry = _LargeEntry(log_index, time_ms, effects)
-                self._freeze()
-                self._continue_large(entry)
-                return
+        if payload[0] == WITH_RECEIPTS:  # only now, so that no state before this entry has them
+            stage_receipts(self._staged.rows, receipts_in(payload))
+        if may_divide and len(effects) > LARGE_EFFECTS and self.time_slice_s is not None:
+            self._large = entry = _LargeEntry(log_index, time_ms, effects)
+            self._freeze()
+            self._continue_large(entry)
+            return
         changes: list[AppliedChange] = []
         self._stage_effects(log_index, time_ms, effects, changes, may_divide)
         if changes:
@@ -580,6 +594,12 @@ class Machine:
             self._touched.add(table_id)
         self._seal(self._staged_index)
 
+    def stage_merged_receipts(self, changes: Iterable[ReceiptChange]) -> None:
+        """Stages the changes that some entries make to receipts, in their order."""
+        for part in write_sets(changes):
+            self._staged.rows |= part.rows
+            self._seal(self._staged_index)
+
     def skip_to(self, log_index: int) -> None:
         """Counts the entries up to this one as applied."""
         self._staged_index = max(self._staged_index, log_index)
@@ -616,9 +636,12 @@ class Machine:
         if prefixes := {low for low, _ in staged.ranges[first_range:]}:
             staged.rows = {key: value for key, value in staged.rows.items() if key[:PREFIX_BYTES] not in prefixes}
 
-    def _begin_catalog_entry(self, log_index: int, time_ms: int, effects: list[Effect]) -> None:
+    def _begin_catalog_entry(
+        self, log_index: int, time_ms: int, effects: list[Effect], receipts: list[ReceiptChange]
+    ) -> None:
         announce = partial(self._announce_catalog, log_index, time_ms)
         self._large = entry = CatalogEntry(log_index, effects, self.catalog, announce)
+        stage_receipts(entry.changes.rows, receipts)
         self._continue_catalog_entry(entry)
 
     def _continue_catalog_entry(self, entry: CatalogEntry) -> None:

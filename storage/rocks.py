@@ -76,6 +76,7 @@ CHECKPOINT_WAIT_S: Final = 2.0  # how long a checkpoint waits for an entry to be
 INGEST_FILES: Final = SLOWDOWN_FILES // 2  # level 0 file count up to which a running engine ingests more
 INGEST_PENDING_BYTES: Final = 32 << 30  # of compactions; RocksDB slows down writes at 64 GiB
 BULK_MEMTABLES: Final = 2  # that wait for a flush; RocksDB slows down writes at three
+STALL_RETRY_S: Final = 0.005
 PAUSES_S: Final = (0.001, 0.002, 0.004)  # how long a write waits for a stall to pass
 _FILE_FIELDS: Final = itemgetter("start_key", "end_key", "size", "name", "level", "num_deletions", "num_entries")
 
@@ -97,6 +98,15 @@ PROPERTIES: Final = {
 def has_database(directory: Path) -> bool:
     """Whether a directory has any part of a database that a new one would destroy."""
     return exists(directory / CURRENT) or any(entries(directory, "*.sst"))
+
+
+def outlasting_stalls[T](write: Callable[[], T]) -> T:
+    """Repeats a write for as long as a slow disk stalls the storage engine."""
+    while True:
+        try:
+            return write()
+        except Overloaded:
+            time.sleep(STALL_RETRY_S)
 
 
 def _open(

@@ -21,9 +21,10 @@ from rewinddb.model.index_function import COMPOUND_ABSENT, OMITTED, omitted_prim
 from rewinddb.storage.cached_views import CachedView, WrittenKeys
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
-from rewinddb.storage.layout import PREFIX_BYTES, omitted_key, prefix_end
+from rewinddb.storage.layout import PREFIX_BYTES, RECEIPTS_PREFIX, omitted_key, prefix_end
 from rewinddb.storage.long_keys import MAX_KEY_BYTES, entries
 from rewinddb.storage.read_states import ReadStates
+from rewinddb.storage.receipts import as_change
 from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
@@ -274,6 +275,11 @@ class LiveStore(Store):
         """Records the name of an index that is about to leave the catalog, for the errors of its readers."""
         self._dropped.add_index(index, describe_table(self.catalog, table.table_id))
         self._ready = None
+
+    def receipt(self, receipt_id: bytes) -> tuple[bytes, bytes] | None:
+        """Returns the slot and the record of a receipt (`model/receipts`), if there is one."""
+        value = self._read(RECEIPTS_PREFIX + receipt_id)
+        return None if value is None else as_change(receipt_id, value)
 
     def readiness_changed(self) -> None:
         """Call when an index has become complete or incomplete."""

@@ -1,17 +1,22 @@
 """Copies the catalog and the rows out of a damaged storage directory, without indexes and released tables."""
 
 import errno
+import logging
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from rewinddb.model.errors import Corrupt, StorageDamaged
+from rewinddb.model.receipts import ReceiptChange
 from rewinddb.operating_system.paths import entries
 from rewinddb.storage.bulk_load import BulkLoad
 from rewinddb.storage.checking import stored_index
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.frozen_copy import stand_in
 from rewinddb.storage.manifest import link_intact_state
+from rewinddb.storage.receipts import as_change
+
+log = logging.getLogger("rewinddb.storage")
 
 
 @contextmanager
@@ -55,6 +60,15 @@ def _count(reader: CheckpointReader, table_id: int) -> int | None:
         return None
 
 
+def _readable_receipts(reader: CheckpointReader) -> Iterator[ReceiptChange]:
+    """Yields the receipts up to any damage, which must not cost the tables."""
+    try:
+        for ids, values in reader.receipts():
+            yield from map(as_change, ids, values, strict=True)
+    except StorageDamaged as error:
+        log.warning("some idempotency keys are unreadable, so a repeat of their writes would run again: %s", error)
+
+
 def copy_rows(reader: CheckpointReader, target: Path, without: set[int], on_rows: Callable[[int, int], None]) -> None:
     """Creates the storage directory `target`, in which the tables `without` are empty. Raises RewindError.
 
@@ -66,7 +80,7 @@ def copy_rows(reader: CheckpointReader, target: Path, without: set[int], on_rows
         for block in (block for table_id in table_ids for block in reader.blocks(table_id)):
             load.add(*block)
             on_rows(copied := copied + len(block.keys), total)
-        load.finish(reader.catalog, reader.applied_index)
+        load.finish(reader.catalog, reader.applied_index, _readable_receipts(reader))
     except BaseException:
         load.cancel()
         raise

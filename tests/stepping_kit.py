@@ -67,11 +67,12 @@ class Server:
             machine.store,
             self.log.pending,
             self.pool,
-            lambda: 0,
+            lambda: round(self.clock.seconds() * 1000),
             require_feature=lambda feature: None,
             atomic_limits=AtomicLimits(**limits),
             seconds=self.clock.seconds,
         )
+        self.log.settle = self.data.settle
         self.transactions = self.data.transactions
         self.counters = self.transactions.counters
 
@@ -82,7 +83,7 @@ class Server:
         def done(item, response, error):
             call.is_done, call.error = True, error
             if error is None:
-                values = [orjson.loads(text) for text in response.items]
+                values = orjson.loads(b"[%b]" % b",".join(response.items))
                 call.value = values[0] if response.kind == ATOM else values
 
         self.pool.run(lambda item: self.world.evaluator.start(body, self.world.context(user)), call, done)

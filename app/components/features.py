@@ -37,6 +37,7 @@ from rewinddb.server.cluster.service import ClusterService
 from rewinddb.server.context import ServerContext
 from rewinddb.server.data.expiry import RowExpiry
 from rewinddb.server.data.log_retention import LogRetention
+from rewinddb.server.data.receipt_cleanup import ReceiptExpiry
 from rewinddb.server.data.views import Views
 from rewinddb.server.integrity.comparison import COMPARISONS
 from rewinddb.server.integrity.condition import StorageCondition
@@ -111,6 +112,8 @@ class Features:
         )
         context.issues.add(self._expiry.issues)
 
+        self._receipts = ReceiptExpiry(context.replica, context.machine, context.fibers, context.log_time.retention_ms)
+
         retention.requirements.append(self.integrity.required_from)
         retention.needs += [
             self.integrity.keep_from,
@@ -160,6 +163,7 @@ class Features:
             self.erasures.tick,
             self.integrity.tick,
             self._expiry.tick,
+            self._receipts.tick,
         ]
 
     def _tick_branches(self) -> None:

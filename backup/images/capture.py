@@ -14,6 +14,8 @@ from rewinddb.backup.images.capture_tables import Progress, capture_tables
 from rewinddb.backup.images.expire import delete_failed_image
 from rewinddb.backup.images.index_entries import ENTRIES_PHASE, capture_entries
 from rewinddb.backup.images.rate_limit import RateLimit
+from rewinddb.backup.images.receipts import RECEIPTS_PHASE, write_receipts
+from rewinddb.backup.images.table_reader import Rows
 from rewinddb.backup.vaults.format.manifest import FORMAT, INCREMENTAL_FORMAT, CaptureRequest, ImageManifest, encode
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, finished_name, manifest_name
 from rewinddb.backup.vaults.format.writable import WritableVault
@@ -151,6 +153,13 @@ def _store_blocks(
             progress(what, done_rows + rows, done_bytes + size)
 
         images += capture_changes(image, vault, changes, directory, request.max_bytes_per_s, report)
+
+    def receipt_blocks() -> Iterator[Rows]:
+        for block in () if request.selection else image.receipts():
+            progress(RECEIPTS_PHASE, done_rows, done_bytes)
+            yield block
+
+    receipts = write_receipts(vault, directory, receipt_blocks())
     return ImageManifest(
         image=request.image,
         cluster_id=request.cluster_id,
@@ -169,6 +178,7 @@ def _store_blocks(
         other_databases=excluded_databases(image.catalog, tables, request.selection) if request.selection else (),
         format=FORMAT if changes is None else INCREMENTAL_FORMAT,
         depends_on=None if changes is None else changes.parent.image,
+        receipts=receipts,
         ancestors=() if changes is None else changes.parent.chain,
     )
 

@@ -10,11 +10,12 @@ from contextlib import closing, suppress
 from dataclasses import replace
 
 from rewinddb.backup.images.block_writer import BlockWriter, StoredBlock
-from rewinddb.backup.images.blocks import check_count
+from rewinddb.backup.images.blocks import check_count, read_ahead, read_block
 from rewinddb.backup.images.capture import deleting_on_failure, store_manifest
 from rewinddb.backup.images.capture_tables import BLOCK_BYTES
 from rewinddb.backup.images.entry_merging import merge_entries
 from rewinddb.backup.images.integrity import Progress, clear_checks, recording_damage
+from rewinddb.backup.images.receipts import write_receipts
 from rewinddb.backup.images.table_reader import read_rows, regroup, whole_table
 from rewinddb.backup.vaults.format import vault_contents
 from rewinddb.backup.vaults.format.erasure_list import read_erasures
@@ -101,4 +102,6 @@ def _write_blocks(vault: WritableVault, image: ImageManifest, root: str, progres
             )
     merged = merge_entries(vault, image, root, lambda: progress("indexes", total, total))
     tables = [replace(table, indexes=tuple(merged.get(table.table_id, ()))) for table in tables]
-    return replace(image, tables=tuple(tables), format=FORMAT, depends_on=None, ancestors=())
+    with recording_damage(vault, image):
+        receipts = write_receipts(vault, root, read_ahead(read_block, vault, image.receipts))
+    return replace(image, tables=tuple(tables), receipts=receipts, format=FORMAT, depends_on=None, ancestors=())

@@ -37,7 +37,9 @@ from rewinddb.server.data.schemas import find_mismatches, mismatches_text
 from rewinddb.server.data.unique_builds import duplicates_message, find_duplicates
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.server.jobs.pipe import SimplePipe
+from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.machine import Machine
+from rewinddb.storage.receipts import RECEIPT_RANGE
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.wiping import WipingEngine
 
@@ -54,6 +56,9 @@ def prepare_branch(request: PrepareBranch, pipe: SimplePipe) -> list[StatementRe
             *forget_keys_effects(machine.catalog),
         ]
         machine.apply([(machine.applied_index + 1, encode(effects, request.now_ms))])
+        forgotten = WriteSet()
+        forgotten.delete_range(*RECEIPT_RANGE)  # their results may show rows as they were before the masks
+        machine.engine.write(forgotten, machine.applied_index)
     for step in plan_steps(read_statements(request.prepare)):
         if isinstance(step, Statement):
             preparer.run(step)

@@ -55,7 +55,7 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, roun
     )
     with cluster.leader().connect() as conn:
         prepare(conn)
-    history, end = run_clients(6, cluster.members, rng.random())
+    history, end = run_clients(6, cluster.members, rng.random(), repeating=4)
     faults = Faults(cluster, rng)
     wait_until(lambda: history.done > 20 or history.problems, "the first operations")
     while len(faults.done) < rounds + 3 and not history.problems:
@@ -64,8 +64,8 @@ def test_histories_are_linearizable_under_faults(cluster_of, rng, run_seed, roun
             lambda before=history.done: history.done > before + 20 or history.problems,
             f"work going on after {faults.done[-1]}",
         )
-    end()
     cluster.heal()
+    end()
     with cluster.leader().connect() as conn:
         r.table_create("doomed").run(conn)
     lose_entries(cluster, r.table("doomed"))

@@ -78,6 +78,7 @@ class History:
         self.done = 0
         self.failed = 0
         self.unknown = 0
+        self.repeated = 0
         self.problems = []
         self.added = set()
         self.not_added = set()
@@ -96,7 +97,7 @@ class History:
         assert not self.not_added & found, f"reported as failed, but applied: {sorted(self.not_added & found)[:5]}"
 
     def __str__(self):
-        return f"{self.done} operations done, {self.failed} failed, {self.unknown} unknown"
+        return f"{self.done} operations done, {self.failed} failed, {self.unknown} unknown, {self.repeated} repeated"
 
 
 class Client(threading.Thread):
@@ -259,6 +260,39 @@ class Client(threading.Thread):
         assert not outcome or answer == {"synced": 1}
 
 
+class RepeatingClient(Client):
+    """Repeats each query under an idempotency key until it is answered, so none of its outcomes is unknown.
+
+    Now and then it also repeats a write that was answered, and must get the same result.
+    """
+
+    def run_query(self, query, **options):
+        options["idempotency_key"] = f"{self.history.name}-{self.number}-{next(self.history.values)}"
+        if self.rng.random() < self.soft_share:
+            options["durability"] = "soft"
+        answer = self._run_until_answered(query, options)
+        if isinstance(answer, dict) and (answer.get("inserted") or answer.get("replaced")) and self.rng.random() < 0.2:
+            self.close()
+            assert self._run_until_answered(query, options) == answer
+        with self.history.lock:
+            self.history.done += 1
+        if isinstance(answer, dict) and answer.get("errors"):
+            raise AssertionError(answer)
+        return answer, True
+
+    def _run_until_answered(self, query, options):
+        while True:
+            try:
+                self.conn = self.conn or self.rng.choice(self.members).connect(timeout_s=5)
+                return query.run(self.conn, **options)
+            except (errors.ReqlOpFailedError, *INDETERMINATE_ERRORS) as error:
+                assert "idempotency" not in str(error).partition(" in:")[0], error
+                with self.history.lock:
+                    self.history.repeated += 1
+                self.close()
+                time.sleep(0.05)
+
+
 class Administrator(Client):
     """Changes and reads the catalog through one member.
 
@@ -301,11 +335,15 @@ class Administrator(Client):
         self._do(table, key, Act.READ, lookup(table, key), READS[table], read_mode=mode)
 
 
-def run_clients(number, members, seed):
-    """Starts clients. Returns their history and a function that stops them."""
+def run_clients(number, members, seed, repeating=0):
+    """Starts clients, and as many more as `repeating` says that use idempotency keys.
+
+    Returns their history and a function that stops them.
+    """
     history = History()
     clients = [Client(n, members, history, seed, n % 3 / 2) for n in range(number)]
     clients += [Administrator(number + n, [member], history, seed, 0) for n, member in enumerate(members * 2)]
+    clients += [RepeatingClient(len(clients) + n, members, history, seed, n % 2 / 2) for n in range(repeating)]
     for client in clients:
         client.start()
 

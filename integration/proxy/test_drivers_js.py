@@ -10,19 +10,25 @@ import shlex
 import shutil
 import subprocess
 import sys
+from contextlib import closing
+from itertools import islice
 from pathlib import Path
 
 import pytest
+from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
 from integration.cli.test_hints import check_index_hints
+from integration.kit.clusters import Cluster
 from integration.kit.javascript import programs  # noqa: F401 - a fixture
 from integration.reql.test_resumed_feeds import SILENCE_S, LoopEnded, check_reconnect_loop, hastened
+from rewinddb.reql.execution.evaluator import QUERY_OPTIONS, REQUEST_OPTIONS
 from tests.manual.code_blocks import read_blocks
 
 pytestmark = pytest.mark.needs("npm")
 
 TYPE_CHECK = ("npx", "--no", "--", "tsc", "--noEmit", "--strict", "--target", "es2022", "--types", "node")
+TRANSPILE = ("npx", "--no", "--", "tsc", "--noCheck", "--module", "nodenext", "--target", "es2022")
 
 
 @pytest.fixture(params=["server", pytest.param("front", marks=pytest.mark.not_deployed("its server is a proxy"))])
@@ -92,6 +98,17 @@ def test_declarations_apply_in_each_kind_of_project(kind, module, programs, tmp_
     output_of([*TYPE_CHECK, "--module", module, "bank.ts", "rewinddb.d.ts"], project)
 
 
+def test_declarations_have_every_run_option(programs, tmp_path):  # noqa: F811
+    project = new_project(tmp_path, programs, "module")
+    shutil.copy(ROOT / "deploy/rewinddb.d.ts", project)
+    options = sorted((QUERY_OPTIONS | REQUEST_OPTIONS) - {"use_outdated"})  # which every server refuses
+    names = [re.sub(r"_(.)", lambda found: found[1].upper(), option) for option in options]
+    (project / "options.ts").write_text(
+        f"import type {{ RunOptions }} from 'rethinkdb-ts'; export const names: Array<keyof RunOptions> = {names};"
+    )
+    output_of([*TYPE_CHECK, "--module", "nodenext", "options.ts", "rewinddb.d.ts"], project)
+
+
 def test_vitest_setup_of_the_manual_isolates_files_and_removes_its_server(programs, tmp_path):  # noqa: F811
     project = new_project(tmp_path, programs, "module")
     (project / "test").mkdir()
@@ -109,10 +126,41 @@ def test_vitest_setup_of_the_manual_isolates_files_and_removes_its_server(progra
     assert list(scratch.glob("rewinddb-*")) == []
 
 
+def test_retry_loop_of_the_manual_writes_once_across_failovers(programs, tmp_path):  # noqa: F811
+    [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function write" in block.code]
+    (programs / "write.mts").write_text(
+        f"import {{ r }} from 'rethinkdb-ts'; {loop}"
+        """const ports = JSON.parse(process.argv[2]);
+        let turn = 0, isDone = false;
+        process.stdin.on('end', () => { isDone = true; }).resume();
+        const connect = () => r.connect({ host: '127.0.0.1', port: ports[turn++ % ports.length] });
+        const add = r.table('t').get(0).update({ n: r.row('n').add(1) }, { returnChanges: true });
+        const writer = async name => {
+          for (let n = 0; !isDone; n++) console.log((await write(connect, add, `${name} ${n}`)).changes[0].new_val.n);
+        };
+        await Promise.all(['a', 'b', 'c', 'd'].map(writer));"""
+    )
+    output_of([*TRANSPILE, "write.mts"], programs)
+    with closing(Cluster(tmp_path, is_proxied=False)) as cluster:
+        with cluster.grow(3).leader().connect() as conn:
+            r.table_create("t").run(conn)
+            r.table("t").insert({"id": 0, "n": 0}).run(conn)
+        command = ["node", "write.mjs", json.dumps([member.process.port for member in cluster.members])]
+        with subprocess.Popen(command, cwd=programs, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as node:
+            counts = list(islice(node.stdout, 50))
+            cluster.leader().kill()
+            counts += islice(node.stdout, 200)
+            node.stdin.close()
+            counts += node.stdout
+        assert node.returncode == 0
+        total = r.table("t").get(0)["n"].run(cluster.leader().connect())
+        assert sorted(map(int, counts)) == list(range(1, total + 1))
+
+
 def test_reconnect_loop_of_the_manual_stays_correct(programs, tmp_path):  # noqa: F811
     [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function* follow" in block.code]
     (programs / "follow.mts").write_text(
-        "import { r, type Connection, type RStream } from 'rethinkdb-ts';"
+        "import { r, RethinkDBErrorType } from 'rethinkdb-ts';"
         + hastened(loop, ("heartbeat: 10", "heartbeat: 1"), ("60_000", str(SILENCE_S * 1000)))
         + """const [ports, login] = JSON.parse(process.argv[2]);
         let turn = 0;
@@ -124,8 +172,7 @@ def test_reconnect_loop_of_the_manual_stays_correct(programs, tmp_path):  # noqa
           console.log(JSON.stringify(String(error.cause ?? error)));
         }"""
     )
-    flags = ["--noCheck", "--module", "nodenext", "--target", "es2022"]
-    output_of(["npx", "--no", "--", "tsc", *flags, "follow.mts"], programs)
+    output_of([*TRANSPILE, "follow.mts"], programs)
 
     def subscribe(ports, **login):
         command = ["node", "follow.mjs", json.dumps([ports, login])]

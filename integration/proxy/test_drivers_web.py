@@ -59,6 +59,7 @@ def test_explorer(server):
         "e": 3000000,
         "r": ["Expected type STRING but found NUMBER."],
         "b": [],
+        "outcome": {"written": False, "retryable": False},
     }
     feed = explorer.ask(5, 1, FEED)
     assert (feed["t"], feed["r"], feed["n"]) == (3, [], [1])

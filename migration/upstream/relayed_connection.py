@@ -17,20 +17,25 @@ from rewinddb.migration.upstream.servers import UpstreamUnreachable
 from rewinddb.migration.upstream.streams import QueryFrame, QueryStream
 from rewinddb.migration.upstream.switch import UpstreamSwitch
 from rewinddb.migration.upstream.upstream_connection import UpstreamConnection, is_write, query_kind
-from rewinddb.model.errors import ReqlClientError, ReqlOpFailedError
+from rewinddb.model.errors import Cause, ErrorCode, ReqlClientError, ReqlOpFailedError
 from rewinddb.model.users import Login
 from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.connection import Connection, ConnectionTransport
 from rewinddb.proxy.delegated_login import DelegatedLogin
-from rewinddb.proxy.frames import end_frame, error_frame, frame, unpack_header
+from rewinddb.proxy.frames import end_frame, error_frame, frame, is_noreply, unpack_header
 from rewinddb.proxy.handshake import MAGIC_V1_0, Handshake, HandshakeDone
 from rewinddb.proxy.session import Query, Session
+from rewinddb.reql.syntax.query_keys import has_key
 from rewinddb.reql.syntax.query_parser import CONTINUE, NOREPLY_WAIT, START, STOP
 
 log = logging.getLogger("rewinddb.proxy")
 
 FEED_ENDED: Final = "The changefeed has ended because another server now serves this address. Open it again."
 STREAM_LOST: Final = "The connection to the server that has this cursor was lost."
+NO_KEYS: Final = (
+    "Cannot use `idempotency_key` while this server is a proxy of a RethinkDB cluster, which has no such option.  "
+    "Send the query without it, or cut over first."
+)
 
 
 class RelayedConnection(Connection):
@@ -208,7 +213,7 @@ class RelayedConnection(Connection):
         kind = query_kind(body)
         if kind == START:
             self._ended_feeds.discard(token)
-            return self._switch.is_local_query(body) or self._switch.rewrite(body) is not None
+            return self._switch.is_local_query(body) or has_key(body) or self._switch.rewrite(body) is not None
         if token in self._ended_feeds:
             return True
         session = self.session
@@ -221,11 +226,19 @@ class RelayedConnection(Connection):
             return
         kind, packed = query_kind(query.body), frame(*query)
         if kind == START and not self._switch.is_local_query(query.body):
-            self._forward(query.token, self._switch.rewrite(query.body) or query.body)
+            if has_key(query.body):
+                self._refuse_key(*query)
+            else:
+                self._forward(query.token, self._switch.rewrite(query.body) or query.body)
             return
         if kind == NOREPLY_WAIT:
             self._waits[query.token] = packed
         self._receive(self._local_session(), packed)
+
+    def _refuse_key(self, token: int, body: bytes) -> None:
+        if not is_noreply(body):
+            error = ReqlOpFailedError(NO_KEYS).caused_by(Cause.QUERY)
+            self._write(error_frame(token, error.with_outcome(written=False, code=ErrorCode.KEYS_UNAVAILABLE)))
 
     def _forward(self, token: int, body: bytes) -> None:
         self._upstream.note_forwarded(token, body)

@@ -101,6 +101,7 @@ class Compiler:
         self.table_count = 0  # of `table` terms
         self.may_wait_forever = False  # for changes, or for the state of a table or index
         self.names_system_db = False
+        self.administers = False
         self.has_now = False
         self.global_optargs: dict[str, Node] = {}
         self.large_tree: LargeTree | None = None
@@ -172,7 +173,7 @@ class Compiler:
             self.may_wait_forever = True
         node: Node = self.compile_call(spec, raw, path) if spec.compile is None else spec.compile(self, raw, path)
         if path and spec.traits & (WRITES_ROWS | ADMINISTERS):  # nothing follows the root
-            node.run = partial(_run_and_end_state, node.run)
+            node.run = partial(_run_and_end_state, path, node.run)
         if node.arguments and node.consumers is None and (consumers := node.arguments[0].consumers) is not None:
             consumers.append(Consumer(number, node.arguments[1:], bool(node.optargs) or any(raw[2:])))
             node.consumers = consumers
@@ -206,6 +207,7 @@ class Compiler:
                 text = "Cannot nest writes or meta ops in stream operations.  Use FOR_EACH instead."
                 raise ReqlCompileError(text, path)
             self.write_count += 1
+            self.administers |= has_trait(id, ADMINISTERS)
         if id is Term.ASC or id is Term.DESC:
             parents = self._parents
             above = parents[-1] if parents else None
@@ -455,10 +457,12 @@ def make_func(env: Env, slots: tuple[int, ...], body: Node, raw: Any, captured: 
     return func
 
 
-def _run_and_end_state(run: Callable[[Env], Any], env: Env) -> Any:
+def _run_and_end_state(path: Path, run: Callable[[Env], Any], env: Env) -> Any:
     """Runs a term that writes or waits. Later terms must see its effect, so they read a new state."""
+    outer_holds, env.holds_write = env.holds_write, path in env.last_writes
     try:
         return run(env)
     finally:
+        env.holds_write = outer_holds
         env.end_state()
         env.read_prepared = False  # a soft write may not be applied yet

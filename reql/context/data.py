@@ -8,6 +8,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.receipts import Receipt, RequestKey
 from rewinddb.reql.context.commit import RowBatch, Subscribe
 from rewinddb.reql.context.row_reservations import RowReservations
 
@@ -78,6 +79,39 @@ class Administration(Protocol):
         """Logs a query's change to an object outside the catalog, as (change, what, name)."""
 
 
+class Claim(Protocol):
+    """The right of one running query to its idempotency key.
+
+    Attributes:
+        digest: For its receipt.
+        known_erasures: The IDs of those before it began.
+        is_logged: It has proposed an entry.
+        record: Not None once it is finished.
+    """
+
+    digest: bytes
+    known_erasures: frozenset[str]
+    is_logged: bool
+    record: bytes | None
+
+    def finish(self, receipt: Receipt) -> None:
+        """Makes the query's next entry carry this receipt. It must write nothing after that."""
+
+
+class Receipts(Protocol):
+    """The idempotency keys. A claim covers all that the current fiber writes, until it calls `end`."""
+
+    def claim(self, user: str, key: RequestKey, digest: bytes) -> Claim | Receipt:
+        """Waits for any earlier attempt, and returns its receipt, or else a claim. Raises ReqlError or NotLeader."""
+
+    def claim_new(self, user: str, key: RequestKey, digest: bytes) -> Claim | None:
+        """Like `claim` for an unused key, without waiting. Returns None in any other case."""
+
+    def end(self) -> None: ...
+    def append_alone(self) -> Subscribe:
+        """Proposes an entry that has only the receipt of the current claim."""
+
+
 class RetainedLog(Protocol):
     """The entries from which a changefeed resumes."""
 
@@ -125,6 +159,10 @@ class Data(RowReader, Protocol):
     @property
     def admin(self) -> Administration:
         """Raises the error of a write if this data cannot be administered."""
+
+    @property
+    def receipts(self) -> Receipts:
+        """Raises likewise."""
 
     @property
     def retained(self) -> RetainedLog:

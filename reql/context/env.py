@@ -3,16 +3,17 @@
 Terms use nothing else. `app/assembly` provides the implementations; tests use fakes.
 """
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Container, Hashable, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.catalog import Table as CatalogTable
 from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
-from rewinddb.model.errors import ReqlError
+from rewinddb.model.errors import Path, ReqlError
+from rewinddb.model.origin import QueryId
 from rewinddb.model.pacing import MaybeYield
-from rewinddb.reql.context.data import CatalogChange, Data
+from rewinddb.reql.context.data import CatalogChange, Claim, Data
 from rewinddb.reql.context.disk import Disk
 from rewinddb.reql.context.failures import after_writes
 from rewinddb.reql.context.no_fibers import NoFiber
@@ -186,14 +187,17 @@ class Env:
         "batch_error",
         "call",
         "checks_text_size",
+        "claim",
         "data",
         "feeds",
         "fibers",
         "has_copies",
+        "holds_write",
         "index_used",
         "is_atomic",
         "is_live",
         "javascript",
+        "last_writes",
         "may_be_slow_per_row",
         "may_defer_response",
         "options",
@@ -251,6 +255,9 @@ class Env:
         self.query: Any = None  # for a write, its origin as recorded in the log (`model/origin.WritingQuery`)
         self.may_defer_response = False  # waiting for the last commit may be left to the sender of the response
         self.promise: Callable[[DoneCallback], object] | None = None  # what the sender then has to wait for
+        self.last_writes: Container[Path] = ()  # of a query with an idempotency key; see `compilation/last_writes`
+        self.claim: Claim | None = None  # of a write with such a key that runs inline
+        self.holds_write = False  # one of those is running, so its last batch becomes a `HeldWrite`
 
     @property
     def records_reads(self) -> bool:
@@ -299,9 +306,14 @@ class Env:
                 promise, self.promise = self.promise, None
                 self.fibers.wait_for(promise)
         except (Exception, QueryAborted) as failure:
-            if not (self.query.entry or self.query.has_acted or self.promise):
+            query = self.query
+            if not (query.entry or query.has_acted or self.promise):
                 raise
-            raise after_writes(failure.error if isinstance(failure, QueryAborted) else failure) from None
+            raise after_writes(
+                failure.error if isinstance(failure, QueryAborted) else failure,
+                str(QueryId(query.entry, query.position)) if query.entry else None,
+                are_committed=self.promise is None and (query.uncommitted is None or query.uncommitted.are_applied),
+            ) from None
         return response
 
     def _wait_for_soft_writes(self) -> None:

@@ -45,11 +45,15 @@ def as_reql_error(error: Exception) -> ReqlError:
     return ReqlInternalError(f"Unexpected exception: {type(error).__name__}: {error}")
 
 
-def after_writes(failure: Exception) -> ReqlError:
-    """Returns the error of a query that has written, and then raised `failure`."""
+def after_writes(failure: Exception, query_id: str | None = None, *, are_committed: bool = False) -> ReqlError:
+    """Returns the error of a query that has written, and then raised `failure`.
+
+    `are_committed` says that the writes before the failing step can no longer be lost.
+    """
     error = as_reql_error(failure)
-    if error.cause is Cause.QUERY:
-        return error
-    problem = "Leadership was lost during the query." if isinstance(failure, NotLeader) else error.message
-    message = f"{problem}  The query has already written, and may be partly applied."
-    return ReqlOpIndeterminateError(message, error.path).caused_by(error.cause)
+    written = True if are_committed and error.written is not None else None
+    if error.cause is not Cause.QUERY:
+        problem = "Leadership was lost during the query." if isinstance(failure, NotLeader) else error.message
+        message = f"{problem}  The query has already written, and may be partly applied."
+        error = ReqlOpIndeterminateError(message, error.path).caused_by(error.cause)
+    return error.with_outcome(written=written, query_id=query_id)

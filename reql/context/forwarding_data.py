@@ -4,7 +4,7 @@ Each operation is named here, so the type checker reports a wrapper that lacks a
 """
 
 from rewinddb.model.catalog import Catalog
-from rewinddb.reql.context.data import Administration, Data, RetainedLog
+from rewinddb.reql.context.data import Administration, Data, Receipts, RetainedLog
 
 
 class ForwardingData:
@@ -52,6 +52,10 @@ class ForwardingData:
     @property
     def admin(self) -> Administration:
         return self._data.admin
+
+    @property
+    def receipts(self) -> Receipts:
+        return self._data.receipts
 
     @property
     def retained(self) -> RetainedLog:

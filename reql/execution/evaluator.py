@@ -12,18 +12,20 @@ import orjson
 
 from rewinddb.model import datum as d
 from rewinddb.model.erasure import erasure_ids
-from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError
+from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError, RewindError
 from rewinddb.model.exact_bytes import compact_copy
 from rewinddb.model.features import TAGS
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
+from rewinddb.model.receipts import Receipt, RequestKey, query_digest
 from rewinddb.model.succession import replaced_cluster
 from rewinddb.reql import terms as _terms  # noqa: F401  (fills the registry
 from rewinddb.reql.compilation.call_runners import call_runner
 from rewinddb.reql.compilation.compiler import Compiler
+from rewinddb.reql.compilation.last_writes import last_writes
 from rewinddb.reql.context.atomic import split_atomic_option
-from rewinddb.reql.context.data import NewError
+from rewinddb.reql.context.data import Claim, NewError
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.historical_permissions import HistoricalPermissions
 from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, Pause
@@ -43,6 +45,7 @@ from rewinddb.reql.context.responses import (
     Response,
 )
 from rewinddb.reql.context.trace import Trace
+from rewinddb.reql.execution.keyed_queries import respond_with_receipt, response_of_repeat
 from rewinddb.reql.execution.point_get import compile_point_get
 from rewinddb.reql.execution.short_reads import NeedsFiber, read_inline, tables_if_short
 from rewinddb.reql.feeds.cursor import FeedCursor
@@ -59,8 +62,9 @@ from rewinddb.reql.syntax.chunk_size import FULL_CHUNKS, ChunkSize, may_be_slow_
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.inserted_rows import MIN_QUERY_BYTES, split_inserted_rows
 from rewinddb.reql.syntax.nodes import Node, convert_at_path
+from rewinddb.reql.syntax.query_keys import DEADLINE_OPTION, KEY_MARKER, KEY_OPTION, pop_key, split_key
 from rewinddb.reql.syntax.query_parser import LARGE_QUERY_BYTES, parse_query
-from rewinddb.reql.syntax.query_tags import TAGS_MARKER, TaggedParameters, pop_tags, split_tags, with_tags
+from rewinddb.reql.syntax.query_tags import TAGS_MARKER, RequestParameters, pop_tags, split_tags, with_options
 from rewinddb.reql.syntax.query_templates import QueryTemplates, may_write_one_row
 from rewinddb.reql.syntax.query_text import ShapeTexts
 from rewinddb.reql.syntax.registry import ROOT_TERMS, has_trait
@@ -70,8 +74,7 @@ from rewinddb.reql.tables.single_row_write import write_inline
 from rewinddb.reql.terms.feed_routes import route_by_later_filters
 
 # Query-level options that are not term optargs (rdb_protocol/optargs.cc), plus ours: `view` reads from a pinned view,
-# `at` reads at a past time, and `query_label` labels the query's writes in the log. For `atomic`, see `atomic`,
-# and for `tags`, `query_tags`.
+# `at` reads at a past time, and `query_label` labels the query's writes in the log.
 QUERY_OPTIONS: Final = frozenset(
     {
         "array_limit", "at", "binary_format", "changefeed_queue_size", "db", "durability",
@@ -79,6 +82,9 @@ QUERY_OPTIONS: Final = frozenset(
         "min_batch_rows", "noreply", "profile", "query_label", "read_mode", "time_format", "use_outdated", "view",
     }
 )  # fmt: skip
+
+REQUEST_OPTIONS: Final = frozenset({"atomic", "tags", KEY_OPTION, DEADLINE_OPTION})
+"""Run options that are taken out before a query is compiled. See `atomic`, `query_tags` and `query_keys`."""
 
 # RethinkDB also accepts these as global options, because it checks against one table of all terms' optargs.
 TERM_OPTIONS: Final = frozenset(
@@ -193,17 +199,21 @@ class CompiledQuery:
         follows_noreply: It is a write that must see its connection's `noreply` writes. A write to a system table does
             not, so that it can cancel one.
         notes_time: It has `r.now()` and no table, so its time is one that no write shares.
+        has_only_stored_tables: It neither names the system database nor administers, so `Env.resolved` has its tables.
         reads_applied_rows: Unlike a write by key, it does not see pending writes.
     """
 
     __slots__ = (
+        "db_name",
         "ends_with_write",
         "follows_noreply",
         "has_functions",
+        "has_only_stored_tables",
         "is_atomic",
         "is_profiled",
         "kept_stats",
         "large_tree",
+        "last_writes",
         "may_be_slow_per_row",
         "may_wait_forever",
         "notes_time",
@@ -245,6 +255,9 @@ class CompiledQuery:
         label = given["query_label"].constant if "query_label" in given else None
         db = default_db_name(given["db"].raw if "db" in given else None) or ""
         self.texts = ShapeTexts(root.raw, label, compiler.is_atomic, default_db=db)
+        self.db_name = db.encode()
+        self.last_writes = last_writes(root) if self.writes and not is_large else frozenset()
+        self.has_only_stored_tables = not (compiler.names_system_db or compiler.administers)
         self.kept_stats: dict[Hashable, Entry] = {}
         self.stats_texts = None
         if not compiler.names_system_db:
@@ -353,14 +366,11 @@ class ReqlEvaluator:
             stats = shape.kept_stats.get(query)
             if stats is None or stats.revision != world.data.catalog.revision:
                 stats = world.query_stats.keep_entry(shape.kept_stats, query, user, texts, parameters)
-            if parameters.__class__ is TaggedParameters:
-                try:
-                    world.data.require_feature(TAGS)
-                except ReqlError:
-                    return None  # `run` reports it
-                query = WritingQuery(*context.client, text, parameters.tags)
             start_s = world.seconds()
-            result = write_inline(shape.write, world, query, parameters, shape.slot_count, stats)
+            if parameters.__class__ is RequestParameters:
+                result = self._write_inline_with_options(shape, query, parameters, stats)
+            else:
+                result = write_inline(shape.write, world, query, parameters, shape.slot_count, stats)
             if isinstance(result, DeferredResponse):
                 result.begin = partial(stats.await_write, world.seconds, start_s, result.begin)
             elif result is not None:
@@ -368,6 +378,27 @@ class ReqlEvaluator:
         if result is None:
             self._tried_inline = (body, parsed)
         return result
+
+    def _write_inline_with_options(
+        self, shape: CompiledQuery, query: WritingQuery, parameters: RequestParameters, stats: Entry
+    ) -> bytes | DeferredResponse | None:
+        world, key, claim = self._world, parameters.key, None
+        try:
+            if parameters.tags:
+                world.data.require_feature(TAGS)
+                query = WritingQuery(*query.client, query.text, parameters.tags)
+            if key is not None:
+                claim = world.data.receipts.claim_new(query.client[0], key, query_digest(key, shape.db_name))
+                if claim is None:
+                    return None
+        except ReqlError, RewindError:
+            return None  # `run` reports it
+        assert shape.write is not None
+        try:
+            return write_inline(shape.write, world, query, parameters, shape.slot_count, stats, claim)
+        finally:
+            if claim is not None:
+                world.data.receipts.end()
 
     def _queries_of(self, context: QueryContext) -> dict[str, WritingQuery]:
         """Returns a client's write origins by query text. All connections of the client share them."""
@@ -386,7 +417,7 @@ class ReqlEvaluator:
         """Parses a query and returns its compiled shape and literals."""
         split = split_inserted_rows(body, maybe_yield) if len(body) >= MIN_QUERY_BYTES else None
         query = parse_query(body, maybe_yield) if split is None else split[0]
-        tags = pop_tags(query)
+        tags, request_key = pop_tags(query), pop_key(query, body, maybe_yield)
         key, parameters = lift(query, maybe_yield if len(body) >= MAX_INLINE_QUERY_BYTES else never_yield)
         if split is not None and key is not None:
             parameters[query[1][1][1][1]] = split[1]  # in place of the empty array
@@ -397,19 +428,25 @@ class ReqlEvaluator:
             if key is None:
                 query, parameters = parse_query(body, maybe_yield), []  # lifting may have partly modified it
                 pop_tags(query)
+                pop_key(query, body, maybe_yield)
             shape = self._compile(query[1], query[2] if len(query) > 2 else {}, maybe_yield)
             if key is not None:
                 self._cache_shape(key, shape)
-        parsed = shape, with_tags(parameters, tags) if tags else parameters
-        if key is not None and not tags and len(body) <= MAX_CACHED_QUERY_BYTES:
+        if tags or request_key:
+            return shape, with_options(parameters, tags, request_key)
+        parsed = shape, parameters
+        if key is not None and len(body) <= MAX_CACHED_QUERY_BYTES:
             self._cache_query(body, parsed)
         return parsed
 
     def _find_compiled(self, body: bytes) -> tuple[CompiledQuery, list[Any]] | None:
         """Like `_parse_and_compile`, but returns None unless the shape is already compiled."""
+        if KEY_MARKER in body and (keyed := split_key(body)) is not None:
+            parsed = self._cache.get(keyed[0]) or self._find_compiled(keyed[0])
+            return parsed and (parsed[0], with_options(parsed[1], getattr(parsed[1], "tags", None), keyed[1]))
         if TAGS_MARKER in body and (split := split_tags(body)) is not None:
             parsed = self._cache.get(split[0]) or self._find_compiled(split[0])
-            return parsed and (parsed[0], with_tags(parsed[1], split[1]))
+            return parsed and (parsed[0], with_options(parsed[1], split[1], None))
         if len(body) > MAX_CACHED_QUERY_BYTES:
             return self._templates.parse(body)
         parsed = self._old_cache.pop(body, None) or self._templates.parse(body)
@@ -463,7 +500,10 @@ class ReqlEvaluator:
         world, texts = self._world, None if is_internal else shape.stats_texts
         call = Call(world.query_stats, world.seconds, context.user, texts, parameters)
         try:
-            answer = self._execute(shape, parameters, context, call, parts)
+            if parameters.__class__ is RequestParameters and parameters.key is not None and shape.writes:
+                answer = self._execute_once(shape, parameters, context, call, parameters.key)
+            else:
+                answer = self._execute(shape, parameters, context, call, parts)
         except NotLeader:  # it is forwarded, and recorded where it runs
             raise
         except Exception, Interrupted:
@@ -477,6 +517,19 @@ class ReqlEvaluator:
                 answer.cursor.call = call
         return answer
 
+    def _execute_once(
+        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, call: Call, key: RequestKey
+    ) -> Response | DeferredResponse:
+        """Runs a write unless its idempotency key was used before."""
+        receipts, digest = self._world.data.receipts, query_digest(key, shape.db_name)
+        claim = receipts.claim(context.user, key, digest)
+        if isinstance(claim, Receipt):
+            return response_of_repeat(claim, digest, is_profiled=shape.is_profiled)
+        try:
+            return self._execute(shape, parameters, context, call, None, claim)
+        finally:
+            receipts.end()
+
     def _execute(
         self,
         shape: CompiledQuery,
@@ -484,12 +537,13 @@ class ReqlEvaluator:
         context: QueryContext,
         call: Call,
         parts: ScanStrategy | None,
+        claim: Claim | None = None,
         attempt: Any = None,
     ) -> Response | DeferredResponse:
         env = Env(self._world, context.fibers, context.user, shape.slot_count)
         if shape.is_atomic:
             if attempt is None:
-                return self._run_atomically(shape, parameters, context, call)
+                return self._run_atomically(shape, parameters, context, call, claim)
             env.data, env.is_atomic = attempt, True
         env.params, env.call = parameters, call
         if shape.writes:
@@ -497,7 +551,7 @@ class ReqlEvaluator:
             query.connection = context.address
             if shape.reads_applied_rows:
                 query.known_erasures = self._world.data.catalog.derived(erasure_ids)
-            if parameters.__class__ is TaggedParameters:
+            if parameters.__class__ is RequestParameters and parameters.tags:
                 self._world.data.require_feature(TAGS)
                 query.tags = parameters.tags
         if parts is not None:
@@ -508,24 +562,38 @@ class ReqlEvaluator:
         env.may_be_slow_per_row = shape.may_be_slow_per_row
         CHECK_JSON_SIZE.set(shape.has_functions)
         env.shared_parts = shape.shared_parts
-        answer = env.respond(self._first_response, env, shape, context)
+        if claim is None:
+            answer = env.respond(self._first_response, env, shape, context, context.accepts_deferred)
+        else:
+            answer = env.respond(self._first_response_with_receipt, env, shape, context, claim)
         return answer if env.promise is None else DeferredResponse(answer, env.promise)
 
-    def _first_response(self, env: Env, shape: CompiledQuery, context: QueryContext) -> Response:
+    def _first_response_with_receipt(
+        self, env: Env, shape: CompiledQuery, context: QueryContext, claim: Claim
+    ) -> Response:
+        if not env.is_atomic:
+            env.last_writes = shape.last_writes
+            env.holds_write = shape.root.path in shape.last_writes
+        build = partial(self._first_response, env, shape, context, may_defer=False)
+        return respond_with_receipt(
+            env, claim, build, accepts_deferred=context.accepts_deferred, knows_tables=shape.has_only_stored_tables
+        )
+
+    def _first_response(self, env: Env, shape: CompiledQuery, context: QueryContext, may_defer: bool) -> Response:
         if shape.options:
             self._apply_options(env, shape.options)
         if env.parts is not None and env.parts.log_index:
             env.begin_state(env.parts.log_index)
         if shape.is_profiled:
             return self._run_profiled(env, shape.root, context)
-        env.may_defer_response = shape.ends_with_write and context.accepts_deferred
+        env.may_defer_response = shape.ends_with_write and may_defer
         return self.answer(env, shape.root.run(env), context.returns_empty_batches)
 
     def _run_atomically(
-        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, call: Call
+        self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, call: Call, claim: Claim | None
     ) -> Response | DeferredResponse:
         """Its scans are not divided, because other processes cannot read its snapshot."""
-        execute = partial(self._execute, shape, parameters, context, call, None)
+        execute = partial(self._execute, shape, parameters, context, call, None, claim)
         answer, commit = self._world.data.run_atomically(execute, may_write=True)
         assert isinstance(answer, Response)
         if commit is not None:

@@ -7,6 +7,7 @@ import msgspec
 import orjson
 
 from rewinddb.model.errors import BadSetting, ReqlCompileError
+from rewinddb.model.receipts import RequestKey
 from rewinddb.model.tags import MAX_TAGS, MAX_VALUE_CHARACTERS, NAME, Tags, checked_tags, is_label
 from rewinddb.model.undecodable import UNDECODABLE
 from rewinddb.reql.syntax.ids import Term
@@ -16,9 +17,10 @@ TAGS_MARKER: Final = b'"tags"'  # in every query with tags, and in some document
 OPTIONS_BYTES: Final = 32 << 10  # the end of a query that is searched for its label and tags
 
 _TAG: Final = rb'"%b":"[^"\\]{0,%d}"' % (NAME.pattern.encode(), MAX_VALUE_CHARACTERS)
-_OPTION: Final = rb'"(?!tags")\w+":(?:\[%d,\["[\w-]+"\]\]|\w+|"[^"\\]*")' % Term.DB
+OPTION_PATTERN: Final = rb'"(?!tags")\w+":(?:\[%d,\["[\w-]+"\]\]|\w+|"[^"\\]*")' % Term.DB
 _match_options: Final = re.compile(
-    rb'\],\{((?:%b,)*)"tags":(\{%b(?:,%b){0,%d}\})((?:,%b)*)\}\]' % (_OPTION, _TAG, _TAG, MAX_TAGS - 1, _OPTION)
+    rb'\],\{((?:%b,)*)"tags":(\{%b(?:,%b){0,%d}\})((?:,%b)*)\}\]'
+    % (OPTION_PATTERN, _TAG, _TAG, MAX_TAGS - 1, OPTION_PATTERN)
 ).fullmatch
 """Matches the end of a query as drivers write it. Its groups are the options before the tags, these, and the rest."""
 
@@ -31,17 +33,18 @@ class _ShownOptions(msgspec.Struct):
 _QUERY: Final = msgspec.json.Decoder(tuple[int, msgspec.Raw, _ShownOptions])
 
 
-class TaggedParameters(list[Any]):
-    """The literals of a query that has tags."""
+class RequestParameters(list[Any]):
+    """The literals of a query that has tags or an idempotency key."""
 
-    __slots__ = ("tags",)
-    tags: Tags
+    __slots__ = ("key", "tags")
+    tags: Tags | None
+    key: RequestKey | None
 
 
-def with_tags(parameters: list[Any], tags: Tags) -> TaggedParameters:
-    tagged = TaggedParameters(parameters)
-    tagged.tags = tags
-    return tagged
+def with_options(parameters: list[Any], tags: Tags | None, key: RequestKey | None) -> RequestParameters:
+    extended = RequestParameters(parameters)
+    extended.tags, extended.key = tags, key
+    return extended
 
 
 def split_tags(body: bytes) -> tuple[bytes, Tags] | None:

@@ -34,6 +34,7 @@ from rewinddb.reql.context.atomic import abort_if_atomic
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.disk import RowChange
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.context.held_write import HeldWrite
 from rewinddb.reql.context.no_fibers import MAX_ROW_S, NeedsYield, TimeLimit
 from rewinddb.reql.context.prefetch import plan_old_rows, plan_unique, wait_for_load
 from rewinddb.reql.runtime.read_paths import tree_read
@@ -613,6 +614,8 @@ class RowWriter:
             self._source.traffic.written += len(batch.effects)
             if is_last and env.may_defer_response:
                 env.promise = batch.promise(self._durability)
+            elif is_last and env.holds_write:
+                HeldWrite(env, batch, self._durability, env.world.cpu_seconds)
             else:
                 batch.commit(self._durability)
                 env.fibers.maybe_yield()  # a soft commit may not have waited

@@ -22,7 +22,9 @@ from rewinddb.model.errors import ReqlError, RewindError
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.lazy_row import MIN_LAZY_BYTES
 from rewinddb.model.origin import WritingQuery
+from rewinddb.model.receipts import Receipt, State, erasure_count
 from rewinddb.reql.context.commit import WriteDeclined
+from rewinddb.reql.context.data import Claim
 from rewinddb.reql.context.disk import Load
 from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.no_fibers import ATOMIC, NeedsYield, TimeLimit
@@ -55,7 +57,13 @@ _RESPONSES: Final = {id(result): Response(ATOM, [d.dumps(result)]) for result in
 
 
 def write_inline(
-    write: Run, world: World, query: WritingQuery, parameters: list[Any], slot_count: int, stats: Entry
+    write: Run,
+    world: World,
+    query: WritingQuery,
+    parameters: list[Any],
+    slot_count: int,
+    stats: Entry,
+    claim: Claim | None = None,
 ) -> DeferredResponse | bytes | None:
     """Runs a write that is the whole query without a fiber. `write` is a node's `run_inline`.
 
@@ -65,6 +73,7 @@ def write_inline(
     env.query = query
     env.params = parameters
     env.may_defer_response = True
+    env.claim = claim
     try:
         result = write(env)
     except ReqlError, RewindError:
@@ -113,9 +122,8 @@ def insert_runner(node: Node) -> Run:
             text = stored_text(row, _give_up)
         except ReqlError, NeedsYield:
             return None
-        if not _commit(env, source, key, None, text, durability):
-            return None
-        return _INSERTED if generated_key is None else {**_INSERTED, "generated_keys": [generated_key]}
+        result = _INSERTED if generated_key is None else {**_INSERTED, "generated_keys": [generated_key]}
+        return result if _commit(env, source, key, None, text, durability, result) else None
 
     if has_constant_name(target):
         node.run_inline = write
@@ -186,11 +194,12 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             return None
         finally:
             env.fibers = fibers
-        if not _commit(env, source, key, old_text, text, durability):
+        result = _DELETED if text is None else _REPLACED
+        if not _commit(env, source, key, old_text, text, durability, result):
             return None
         source.traffic.read += 1
         env.rows_read += 1
-        return _DELETED if text is None else _REPLACED
+        return result
 
     # Other expressions may need to yield, which requires a fiber.
     if has_constant_name(table_node) and all(change.term in (Term.DATUM, Term.FUNC) for change in node.arguments[1:]):
@@ -245,11 +254,22 @@ def _durability(node: Node) -> Any:
     return given.constant
 
 
+def _receipt(env: Env, claim: Claim, table_id: int, result: dict[str, Any]) -> Receipt:
+    if (response := _RESPONSES.get(id(result))) is not None:
+        return Receipt(claim.digest, State.ATOM, response.items[0])
+    erasures = erasure_count(env.data.catalog, (table_id,))  # the result has the row's key
+    return Receipt(claim.digest, State.ATOM, d.dumps(result), (table_id,), erasures)
+
+
 def _commit(
-    env: Env, source: StoredTable, key: bytes, old: bytes | None, new: bytes | None, durability: str | None
+    env: Env, source: StoredTable, key: bytes, old: bytes | None, new: bytes | None, durability: str | None, result: Any
 ) -> bool:
     """Returns False if the general path has to make the write."""
     table = source.table
+    if env.holds_write:
+        return False
+    if env.claim is not None:
+        env.claim.finish(_receipt(env, env.claim, table.table_id, result))
     if (reserved := env.data.reservations.rows) and (table.table_id, key) in reserved:
         return False
     if env.world.disk.is_slow:

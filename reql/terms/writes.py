@@ -454,7 +454,7 @@ def _change(env: Env, target: Any, rule: Any, determinism: int, optargs: dict[st
     with all_or_abort(env):
         for rows, is_last in chunks:
             apply(rule, rows, is_last)
-    if env.may_defer_response and env.query.on_last_write is not None:
+    if (env.may_defer_response or env.holds_write) and env.query.on_last_write is not None:
         env.query.on_last_write()
     return stats.result()
 

@@ -255,6 +255,10 @@ class Attempt(AttemptRows):
         self.reject()
 
     @property
+    def receipts(self) -> NoReturn:
+        self.reject()
+
+    @property
     def retained(self) -> NoReturn:
         self.reject()
 

@@ -5,7 +5,7 @@ Its successor may discard these entries and reuse their log indexes, so none of 
 """
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Protocol
 
@@ -38,6 +38,8 @@ class Leadership:
         batch: The writes that will become the next entry.
         unique_keys: By table ID, the unique index keys of the unapplied writes, as `unique` tracks them.
         schema_candidates: By table ID. A table stays here until a schema that was proposed for it is applied.
+        claims: The idempotency keys that are in use, by receipt ID (`receipts`).
+        claimed_entries: The (log index, claims) of the unapplied entries that these have proposed.
         on_end: Called in order, with NotLeader, when the term ends. They end waits for a quorum, and reservations.
     """
 
@@ -49,6 +51,8 @@ class Leadership:
     batch: WriteBatch | None = None
     unique_keys: dict[int, Any] = field(default_factory=dict)
     schema_candidates: dict[int, list[SchemaCandidate]] = field(default_factory=dict)
+    claims: dict[bytes, Any] = field(default_factory=dict)
+    claimed_entries: deque[tuple[int, Sequence[tuple[Any, int]]]] = field(default_factory=deque)
     on_end: dict[DoneCallback, None] = field(default_factory=dict)
 
 

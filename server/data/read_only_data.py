@@ -61,6 +61,10 @@ class ReadOnlyData(ABC):
         self.reject()
 
     @property
+    def receipts(self) -> NoReturn:
+        self.reject()
+
+    @property
     def retained(self) -> RetainedLog:
         self.reject()
 

@@ -23,6 +23,7 @@ from rewinddb.model.errors import LeadershipLost, NotLeader
 from rewinddb.model.origin import UNKNOWN_MARK, ClientQuery, OriginMarks, OriginReader, WritingQuery, catalog_mark
 from rewinddb.model.pacing import MaybeYield, paced
 from rewinddb.model.provenance import with_provenance_effects
+from rewinddb.model.receipts import ReceiptChange
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
@@ -39,6 +40,7 @@ from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.expiry_check import ExpiryTimes
 from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership, not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, ReplicatedLog, RetainedEntries, SnapshotRows
+from rewinddb.server.data.receipts import KeyClaim, Receipts, entry_ended, receipt_changes, term_ended
 from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
@@ -123,6 +125,8 @@ class Replica:
         )
         self.unique_builds = UniqueBuilds(self, rows, fibers)
         self.finish_unique = self.unique_builds.finish
+        self.receipts = Receipts(self, log, rows, fibers, now_ms)
+        self._claims = self.receipts.by_fiber
         self.admin = self
         self.retained: RetainedLog = self
         self._bind(log, rows, pending, gate)
@@ -338,27 +342,39 @@ class Replica:
     ) -> tuple[int, int]:
         """Admits effects, marks them with their query's origin, and appends them as one entry. Returns its position."""
         self.admission.check(effects, ignores_refusals)
+        claims = [(claim, 0)] if self._claims and (claim := self.receipts.of_writer()) else ()
         self._close_batch()
         if self._attempts:
             self.transactions.before_write(effects)
         # A mark holds until the next one, so the first effect names the query for the whole entry.
         if query is None:
-            position = self._append(effects, are_rows, unpacked)
+            position = self._append(effects, are_rows, unpacked, claims)
         else:
             if not are_rows:
                 effects = [catalog_mark(query), *effects]
             elif effects[0][0] != PUT_ROWS:  # readers of packed rows reject an origin mark
                 self._marks.begin_entry()
                 effects = [(*effects[0], self._marks.mark(query, new)), *effects[1:]]
-            position = self._append(effects, are_rows, unpacked)
+            position = self._append(effects, are_rows, unpacked, claims)
             if may_write_more:
                 query.began(position[0], 0)
+        if claims:
+            claims[0][0].entries += 1
         if self._fibers.current is not None:
             self.writers.add(self._fibers.current)
         return position
 
+    def propose_receipts(self, changes: list[ReceiptChange] | None = None) -> Subscribe:
+        """Proposes an entry without effects: with these changes, or else with the receipt of the fiber's claim."""
+        if changes is None:
+            return partial(self._log.when_applied, *self._propose([], None))
+        self.admission.check([])
+        self._close_batch()
+        return partial(self._log.when_applied, *self._append([], changes=changes))
+
     def _add_to_batch(self, effect: RawEffect, query: WritingQuery | None, new: int, may_write_more: bool) -> Subscribe:
         """Adds a hard single-row write to the batch, which is proposed next iteration or before any other entry."""
+        claim = self.receipts.of_writer() if self._claims else None
         if self._attempts:
             self.transactions.before_write((effect,))
         batch = self.leadership.batch
@@ -371,6 +387,9 @@ class Replica:
             # leader. One that had written before stays in `writers`, and fails as indeterminate.
             self.writers.add(writer)
             batch.writers.append(writer)
+        if claim is not None:
+            claim.entries += 1
+            batch.claims.append((claim, len(batch.effects)))
         row = effect[3] if effect[0] == PUT_ROW else None  # an effect is (kind, table ID, key[, row])
         if is_first:
             self._marks.begin_entry()
@@ -405,7 +424,7 @@ class Replica:
         try:
             if not self._log.can_serve:  # it may lead again in a later term, before its pending writes are complete
                 raise not_leader_error()
-            position = self._append(batch.effects)
+            position = self._append(batch.effects, claims=batch.claims)
         except Exception as error:  # any error must reach all waiters
             self._refuse(batch, error)
             return error
@@ -418,16 +437,28 @@ class Replica:
 
     def _refuse(self, batch: WriteBatch, error: Exception) -> None:
         self.writers.difference_update(batch.writers)
+        entry_ended(batch.claims)
         batch.close(lambda done: done(error))
 
     def _append(
-        self, effects: list[Effect], are_rows: bool = True, unpacked: list[Effect] | None = None
+        self,
+        effects: list[Effect],
+        are_rows: bool = True,
+        unpacked: list[Effect] | None = None,
+        claims: Sequence[tuple[KeyClaim, int]] = (),
+        changes: Sequence[ReceiptChange] = (),
     ) -> tuple[int, int]:
         time_ms = self._now_ms()
-        payload = encode(effects, time_ms)
+        if claims:
+            changes = receipt_changes(claims, self._log.last_index + 1)
+        payload = encode(effects, time_ms, changes)
         leadership = self.leadership
         leadership.newest = position = self._log.propose(payload)
         log_index = position[0]
+        if claims:
+            leadership.claimed_entries.append((log_index, claims))
+            for claim, _ in claims:
+                claim.is_logged = True
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))
@@ -570,6 +601,9 @@ class Replica:
         while shared and shared[0] <= applied_index:
             shared.popleft()
         self._pending.settle(applied_index)
+        claimed = leadership.claimed_entries
+        while claimed and claimed[0][0] <= applied_index:
+            entry_ended(claimed.popleft()[1])
 
     def is_shared(self, log_index: int) -> bool:
         """Whether the entry that is being applied holds writes of several queries."""
@@ -589,6 +623,7 @@ class Replica:
         self.states.fail_future()
         if lost.batch is not None:
             self._refuse(lost.batch, not_leader_error())
+        term_ended(lost)
         for notify in list(lost.on_end):
             notify(not_leader_error())
 

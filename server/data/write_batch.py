@@ -21,7 +21,7 @@ class WriteBatch:
     time, and a few more rows add nothing to it.
     """
 
-    __slots__ = ("_size", "_subscribe", "_waiting", "continuing_queries", "effects", "writers")
+    __slots__ = ("_size", "_subscribe", "_waiting", "claims", "continuing_queries", "effects", "writers")
 
     def __init__(self) -> None:
         self.effects: list[Effect] = []
@@ -29,6 +29,7 @@ class WriteBatch:
             tuple[WritingQuery, int]
         ] = []  # queries that may write more, with their effect's position
         self.writers: list[Any] = []  # fibers whose first write this is
+        self.claims: list[tuple[Any, int]] = []  # of idempotency keys, likewise with their effect's position
         self._size = 0
         self._waiting: list[DoneCallback] = []
         self._subscribe: Subscribe | None = None  # set when the batch is closed

@@ -13,7 +13,7 @@ from rethinkdb import RethinkDB, ast, errors, query, r
 
 import rewinddb.reql.terms  # noqa: F401  (registers them
 from rewinddb import driver_methods
-from rewinddb.reql.execution.evaluator import QUERY_OPTIONS
+from rewinddb.reql.execution.evaluator import QUERY_OPTIONS, REQUEST_OPTIONS
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.registry import TERMS
 from rewinddb.reql.terms.help import HELP
@@ -35,7 +35,6 @@ OPTION_TYPES = {
     "read_mode": 'Literal["single", "majority", "outdated"]',
     "tags": "Mapping[str, str] | None",
 }
-ADDED_OPTIONS = {"atomic", "idempotency_key", "tags"}  # the server reads them before the others
 OTHER_OPTIONS = {"idempotency_deadline", "noreply", "profile", "use_outdated"}  # not for every `run`, or obsolete
 
 OPTIONS = '''"""The types of a client's run options."""
@@ -315,7 +314,7 @@ def package_stub():
 
 
 def options_module():
-    names = sorted((QUERY_OPTIONS | ADDED_OPTIONS) - OTHER_OPTIONS)
+    names = sorted((QUERY_OPTIONS | REQUEST_OPTIONS) - OTHER_OPTIONS)
     return OPTIONS.format(server_options=indented(f"{name}: {OPTION_TYPES[name]}" for name in names))
 
 

@@ -21,6 +21,7 @@ from rewinddb.proxy.query_log import QueryLog
 from rewinddb.proxy.scan_throttle import LONG_READ_RESPONSES, PAUSE_S
 from rewinddb.proxy.user_connections import no_limits
 from rewinddb.reql.context.responses import DeferredResponse, Response
+from tests.outcomes import NOT_WRITTEN, UNKNOWN
 from tests.user_documents import new_user
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
@@ -491,7 +492,9 @@ def test_oversized_query_gets_an_error_and_closes(world, frame):
     connection.data_received(frame(1, b"x" * 200)[:100])
     assert not wire.is_closed
     connection.data_received(b"x" * 112)
-    assert w.take_responses(wire) == [(1, {"t": 16, "r": ["Query size (200) greater than maximum (99)."], "b": []})]
+    assert w.take_responses(wire) == [
+        (1, {"t": 16, "r": ["Query size (200) greater than maximum (99)."], "b": [], **NOT_WRITTEN})
+    ]
     assert wire.is_closed
 
 
@@ -534,12 +537,12 @@ def test_running_queries_are_listed_and_can_be_killed(world, frame):
     assert w.clients.active == 1
     killed = "Query terminated by the `rethinkdb.jobs` table."
     assert w.clients.kill(running[0].query_id)
-    assert w.take_responses(wire) == [(1, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
+    assert w.take_responses(wire) == [(1, {"t": 18, "e": 4200000, "r": [killed], "b": [], **UNKNOWN})]
     assert not w.clients.kill(running[0].query_id)
     assert w.clients.kill(running[2].query_id)
     assert w.evaluator.cursors[1].closed == 1
     connection.data_received(frame(3, [2]))
-    assert w.take_responses(wire) == [(3, {"t": 18, "e": 4200000, "r": [killed], "b": []})]
+    assert w.take_responses(wire) == [(3, {"t": 18, "e": 4200000, "r": [killed], "b": [], **NOT_WRITTEN})]
     assert len(w.clients.running()) == 1
 
 

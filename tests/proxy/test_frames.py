@@ -12,6 +12,7 @@ from rewinddb.model.errors import ReqlClientError, ReqlNonExistenceError, ReqlQu
 from rewinddb.proxy import frames
 from rewinddb.reql.context.responses import ARRAY, Response
 from rewinddb.reql.syntax.query_parser import UNPARSEABLE
+from tests.outcomes import NOT_WRITTEN
 
 TOKENS = st.integers(-(2**63), 2**63 - 1)
 BODIES = st.one_of(st.binary(max_size=60), st.integers(4000, 70_000).map(lambda size: b"x" * size))
@@ -90,7 +91,7 @@ def test_huge_query_is_refused_without_draining():
 def test_too_large_message():
     token, response = parsed(frames.too_large_frame(9, 134217728))
     text = "Query size (134217728) greater than maximum (134217727)."
-    assert (token, response) == (9, {"t": 16, "r": [text], "b": []})
+    assert (token, response) == (9, {"t": 16, "r": [text], "b": [], **NOT_WRITTEN})
 
 
 @pytest.mark.parametrize(
@@ -188,9 +189,9 @@ def test_errors_carry_their_type_and_path():
     error = ReqlNonExistenceError("No such row.", (0, "index", 1))
     assert parsed(frames.error_frame(4, error)) == (
         4,
-        {"t": 18, "e": 3100000, "r": ["No such row."], "b": [0, "index", 1]},
+        {"t": 18, "e": 3100000, "r": ["No such row."], "b": [0, "index", 1], **NOT_WRITTEN},
     )
-    assert parsed(frames.error_frame(4, ReqlClientError("x"))) == (4, {"t": 16, "r": ["x"], "b": []})
+    assert parsed(frames.error_frame(4, ReqlClientError("x"))) == (4, {"t": 16, "r": ["x"], "b": [], **NOT_WRITTEN})
     assert parsed(frames.error_frame(4, ReqlQueryLogicError("\ud800")))[1]["r"] == ["?"]
 
 

@@ -10,6 +10,7 @@ from rewinddb.model.errors import ReqlUserError
 from rewinddb.proxy.session import KILLED, Close, Disconnect, Interrupt, Query, Session, Start
 from rewinddb.reql.context.responses import Interrupted, QueryContext, Response
 from tests.example_counts import examples
+from tests.outcomes import NOT_WRITTEN
 
 ATOM = Response("atom", [b"1"])
 END = {"t": 2, "r": [], "n": []}
@@ -146,8 +147,11 @@ def test_malformed_query_keeps_the_connection_open(driver):
     d.send(2, [9])
     d.send(3, b"[5]")
     first, second, third = d.take_responses()
-    assert first == (1, {"t": 16, "r": ["Client is buggy (failed to deserialize query)."], "b": []})
-    assert second == (2, {"t": 16, "r": ["Server could not parse query: Unrecognized QueryType: 9."], "b": []})
+    assert first == (1, {"t": 16, "r": ["Client is buggy (failed to deserialize query)."], "b": [], **NOT_WRITTEN})
+    assert second == (
+        2,
+        {"t": 16, "r": ["Server could not parse query: Unrecognized QueryType: 9."], "b": [], **NOT_WRITTEN},
+    )
     assert third[1]["t"] == 5
 
 
@@ -161,7 +165,7 @@ def test_stream_is_continued_to_its_end(driver):
     d.finish(query, Response("sequence", [b"3"]))
     assert d.take_responses() == [(5, {"t": 3, "r": [1, 2], "n": []}), (5, {"t": 2, "r": [3], "n": []})]
     d.send(5, [2])
-    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": [], **NOT_WRITTEN})]
     assert d.closed  # the finished cursor is closed
     assert d.session.queries == {}
 
@@ -176,7 +180,7 @@ def test_stop_between_batches(driver):
     assert d.take_responses() == [(5, END)]
     assert d.closed == [answer.cursor]
     d.send(5, [3])
-    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": [], **NOT_WRITTEN})]
 
 
 def test_stop_of_a_waiting_feed_answers_both_requests(driver):
@@ -228,7 +232,10 @@ def test_continue_after_the_end(driver):
     d.send(5, [1, "rows"])
     d.send(5, [2])
     d.finish(d.runs[0])
-    assert d.take_responses() == [(5, {"t": 1, "r": [1]}), (5, {"t": 16, "r": ["ERROR: duplicate token 5"], "b": []})]
+    assert d.take_responses() == [
+        (5, {"t": 1, "r": [1]}),
+        (5, {"t": 16, "r": ["ERROR: duplicate token 5"], "b": [], **NOT_WRITTEN}),
+    ]
 
 
 @pytest.mark.parametrize("query", [[1, 6], [4], b"[1,6]"])
@@ -236,7 +243,7 @@ def test_duplicate_token_is_rejected(driver, query):
     d = driver()
     d.send(-5, [1, 5])
     d.send(-5, query)
-    assert d.take_responses() == [(-5, {"t": 16, "r": ["ERROR: duplicate token -5"], "b": []})]
+    assert d.take_responses() == [(-5, {"t": 16, "r": ["ERROR: duplicate token -5"], "b": [], **NOT_WRITTEN})]
     d.finish(d.runs[0])
     assert d.take_responses() == [(-5, {"t": 1, "r": [1]})]
     d.send(-5, [1, 6])
@@ -250,10 +257,10 @@ def test_error_ends_the_query(driver):
     d.finish(d.runs[0], answer)
     d.send(5, [2])
     d.fail(d.runs[0], ReqlUserError("x", (1,)))
-    assert d.take_responses()[1] == (5, {"t": 18, "e": 5000000, "r": ["x"], "b": [1]})
+    assert d.take_responses()[1] == (5, {"t": 18, "e": 5000000, "r": ["x"], "b": [1], **NOT_WRITTEN})
     assert d.closed == [answer.cursor]
     d.send(5, [2])
-    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": []})]
+    assert d.take_responses() == [(5, {"t": 16, "r": ["Token 5 not in stream cache."], "b": [], **NOT_WRITTEN})]
 
 
 def test_noreply_wait_covers_earlier_noreply_queries(driver):
@@ -338,7 +345,9 @@ def test_oversized_query(driver):
     d.send(1, [5])
     d.send(2, b"x" * 100)
     d.send(3, [5])
-    assert d.take_responses()[1:] == [(2, {"t": 16, "r": ["Query size (100) greater than maximum (99)."], "b": []})]
+    assert d.take_responses()[1:] == [
+        (2, {"t": 16, "r": ["Query size (100) greater than maximum (99)."], "b": [], **NOT_WRITTEN})
+    ]
     assert len(d.disconnects) == 1
     assert d.runs == []
 
@@ -349,7 +358,7 @@ def test_kill_a_running_query(driver):
     d.perform(d.session.kill(d.runs[0]))
     assert d.interrupts[0].message == KILLED
     d.fail(d.runs[0], Interrupted(KILLED))
-    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
+    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": [], **NOT_WRITTEN})]
 
 
 def test_killed_stream_fails_at_the_next_continue(driver):
@@ -360,7 +369,7 @@ def test_killed_stream_fails_at_the_next_continue(driver):
     d.perform(d.session.kill(d.runs[0]))
     assert len(d.closed) == 1
     d.send(5, [2])
-    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": []})]
+    assert d.take_responses() == [(5, {"t": 18, "e": 4200000, "r": [KILLED], "b": [], **NOT_WRITTEN})]
     d.send(5, [2])
     assert d.take_responses()[0][1]["t"] == 16
 

@@ -50,6 +50,7 @@ class InstantLog:
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.pending = PendingWrites(machine.store)
+        self.settle: Callable[[int], None] = self.pending.settle  # a world replaces it with its replica's
 
     @property
     def applied_index(self) -> int:
@@ -68,7 +69,7 @@ class InstantLog:
         call()
 
     def when_applied(self, log_index: int, raft_term: int, done: Callable[[Exception | None], None]) -> None:
-        self.pending.settle(log_index)
+        self.settle(log_index)
         done(None)
 
     def read_index(self, done: Callable[[Exception | None], None]) -> None:
@@ -124,6 +125,7 @@ class SmallWorld:
         self.data = Replica(
             log, self.machine.store, log.pending, self.fibers, now_ms, require_feature=lambda feature: None
         )
+        log.settle = self.data.settle
         server_info = ServerInfo(
             "51000000-0000-4000-8000-000000000000", "small", "host", "rethinkdb 2.4.4", 1, (), 0.0, 0.0
         )
@@ -239,7 +241,7 @@ class LaggingLog(InstantLog):
         while self._proposed:
             entries, self._proposed = self._proposed, []
             self.machine.apply(entries)
-            self.pending.settle(self.applied_index)
+            self.settle(self.applied_index)
             waiters, self._waiters = self._waiters, []
             for log_index, done in waiters:
                 self.when_applied(log_index, 1, done)

@@ -1,7 +1,7 @@
 """Hides erased rows in the two inputs of all recovery: log entries, and the rows of a base state.
 
 A hidden write stays in its entry as a delete of `HIDDEN_KEY`, because query IDs and undo records count effects. The
-tags of a query are hidden once all of its writes in the entry are.
+tags of a query are hidden once all of its writes in the entry are. Receipts lose the results that may show such rows.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.format.log import Log, TransformedLog
 from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
 from rewinddb.backup.vaults.format.row_filter import hashed_rows_of
 from rewinddb.model.catalog import Table
-from rewinddb.model.effect import decode_stored, encode, is_packed, packed_contents, payload_row_changes
+from rewinddb.model.effect import decode_stored, encode, is_packed, packed_contents, payload_row_changes, receipts_in
 from rewinddb.model.effect_types import DeleteRow, PutRows, PutSystem, RawEffect, SingleRowEffect, named
 from rewinddb.model.erasure import ERASURE_LIST, HIDDEN_KEY, ErasureList
 from rewinddb.model.errors import Corrupt, RewindError, UnfitArchive
@@ -29,11 +29,13 @@ from rewinddb.model.kept_tables import reaching_kept_tables
 from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import without_tags
 from rewinddb.model.packed_rows import pack_rows
+from rewinddb.model.receipts import ReceiptChange, decode_receipt, encode_receipt
 from rewinddb.server.data.disk_space import spare_bytes
 from rewinddb.storage.engine import WriteSet, scan
 from rewinddb.storage.layout import PREFIX_BYTES, prefix_end, sindex_prefix, table_prefix
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.receipts import RECEIPT_RANGE, stored_receipts, write_sets
+from rewinddb.storage.rocks import RocksEngine, outlasting_stalls
 from rewinddb.storage.wiping import wipe_deleted
 
 PROGRESS_ROWS: Final = 100_000
@@ -72,11 +74,25 @@ def hide_in_entries(erased: ErasureList, entries: Iterable[LogEntry]) -> Iterato
         try:
             batch = decode_stored(payload)
             hide = _hide_packed_rows if is_packed(payload) else _hide_single_rows
-            if hide(erased, log_index, batch.effects):
-                entry = entry._replace(payload=encode(batch.effects, batch.time_ms))
+            receipts = receipts_in(payload)
+            hidden = dict(_without_results(erased, log_index, receipts))
+            if hide(erased, log_index, batch.effects) or hidden:
+                receipts = [(slot, record and hidden.get(slot, record)) for slot, record in receipts]
+                entry = entry._replace(payload=encode(batch.effects, batch.time_ms, receipts))
         except Corrupt as error:
             raise UnfitArchive(f"Log entry {log_index} holds an invalid effect: {error!r}.") from error
         yield entry
+
+
+def _without_results(
+    erased: ErasureList, log_index: int, receipts: Iterable[ReceiptChange]
+) -> Iterator[tuple[bytes, bytes]]:
+    """Yields replacements for the receipts, as of a log index, whose results may show rows that were erased later."""
+    for slot, record in receipts:
+        if record is not None:
+            receipt = decode_receipt(record)
+            if receipt.table_ids is None or any(erased.affects(one, log_index) for one in receipt.table_ids):
+                yield slot, encode_receipt(receipt.without_result())
 
 
 def _hide_single_rows(erased: ErasureList, log_index: int, effects: list[RawEffect]) -> bool:
@@ -189,6 +205,7 @@ def remove_erased(
     the erased rows, supplies them. With `wipes`, the files that hold the rows and their index entries are rewritten.
     """
     with closing(RocksEngine(folder, replace(SCRATCH_SETTINGS, compacts=False))) as engine:
+        _remove_results(engine, erased, wipes=wipes)
         machine = Machine(engine)
         if found := list(_erased_keys(machine, erased, progress, log)):
             tables = [machine.catalog.stored_table(table_id) for table_id in dict(found)]
@@ -200,6 +217,17 @@ def remove_erased(
                 ranges = [(key, key + b"\0") for key in keys] + [(prefix, prefix_end(prefix)) for prefix in built]
                 wipe_deleted(engine, sorted(ranges), spare_bytes)
     return found
+
+
+def _remove_results(engine: RocksEngine, erased: ErasureList, *, wipes: bool) -> None:
+    log_index, has_changed = engine.applied_index, False
+    for part in write_sets(_without_results(erased, log_index, stored_receipts(engine))):
+        outlasting_stalls(partial(engine.write, part, log_index))
+        has_changed = True
+    if has_changed:
+        engine.flush()
+        if wipes:
+            wipe_deleted(engine, [RECEIPT_RANGE], spare_bytes)
 
 
 def _erased_keys(

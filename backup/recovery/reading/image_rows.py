@@ -16,9 +16,10 @@ from rewinddb.backup.images.block_writer import spare_worker_count
 from rewinddb.backup.images.blocks import BlockContent, read_ahead, read_block
 from rewinddb.backup.images.image_loading import ImageLoader, Progress
 from rewinddb.backup.images.index_entries import read_entries
+from rewinddb.backup.images.receipts import read_receipts
 from rewinddb.backup.images.table_reader import find_rows, read_contents, read_rows, reading_order, whole_table
 from rewinddb.backup.recovery.reading.checkpoints import blaming_checkpoint, lock_checkpoint, parse_checkpoint_name
-from rewinddb.backup.vaults.format.manifest import BaseState, TableImage
+from rewinddb.backup.vaults.format.manifest import BaseState, ImageManifest, TableImage
 from rewinddb.backup.vaults.format.prefetch import prefetching
 from rewinddb.backup.vaults.format.vault import Vault
 from rewinddb.model.catalog import Catalog, Table
@@ -113,7 +114,8 @@ class VaultRows(ImageRows):
         load = BulkLoad(folder, settings, is_packed)
         try:
             ImageLoader(self._vault, workers, settings, is_packed).load(images, load, progress)
-            load.finish(image_catalog(self._image), self._image.log_index)
+            blocks = self._image.receipts if tables is None and isinstance(self._image, ImageManifest) else ()
+            load.finish(image_catalog(self._image), self._image.log_index, read_receipts(self._vault, blocks))
         except BaseException:
             load.cancel()
             raise

@@ -32,7 +32,13 @@ class _Delete(_RowWrite, tag=DELETE_ROW):
     mark: Any = None
 
 
-_DECODER: Final = msgspec.msgpack.Decoder(tuple[Literal[1], int, list[_Put | _Delete]])
+class _Payload(msgspec.Struct, array_like=True, gc=False):
+    version: Literal[1, 3]  # the receipts of the latter are skipped
+    time_ms: int
+    writes: list[_Put | _Delete]
+
+
+_DECODER: Final = msgspec.msgpack.Decoder(_Payload)
 
 
 class WriteBatch[E: LogEntry | Record](NamedTuple):
@@ -53,7 +59,7 @@ def write_batches[E: LogEntry | Record](entries: Iterable[E]) -> Iterator[WriteB
             taken.append(entry)
             size += len(payload := entry.payload)
             try:
-                writes += decode(payload)[2]
+                writes += decode(payload).writes
             except UNDECODABLE:
                 others = decode_stored(payload).effects if payload else []
                 break

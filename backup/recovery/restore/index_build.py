@@ -15,13 +15,13 @@ from rewinddb.backup.recovery.restore.definitions import check_definitions
 from rewinddb.backup.recovery.restore.entry_staging import EntryStaging
 from rewinddb.backup.recovery.restore.index_files import write_index_files
 from rewinddb.backup.recovery.restore.index_reuse import staged_ids, write_reused_files
-from rewinddb.backup.recovery.restore.rebuild import RebuildResult, outlasting_stalls, rebuild, scratch_directory
+from rewinddb.backup.recovery.restore.rebuild import RebuildResult, rebuild, scratch_directory
 from rewinddb.model.catalog import Catalog, Index
 from rewinddb.model.errors import RewindError
 from rewinddb.server.host.event_loop import RECURSION_LIMIT
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import Machine
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks import RocksEngine, outlasting_stalls
 from rewinddb.storage.rocks_options import RocksSettings
 from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
 

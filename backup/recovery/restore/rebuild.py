@@ -6,7 +6,6 @@ attempt removes the leftovers of an interrupted one.
 """
 
 import shutil
-import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -27,15 +26,16 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model import datum as d
 from rewinddb.model.catalog import Catalog, Index, Table
-from rewinddb.model.effect import Effect, encode
+from rewinddb.model.effect import Effect, encode, receipts_in
 from rewinddb.model.effect_types import RawEffect, RowEffect, SystemEffect
-from rewinddb.model.errors import Overloaded, ReqlError, UnfitArchive
+from rewinddb.model.errors import ReqlError, UnfitArchive
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.keys import primary_key_bytes
+from rewinddb.model.receipts import ReceiptChange
 from rewinddb.model.selection import TableName
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.machine import PART_BYTES, Machine
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks import RocksEngine, outlasting_stalls
 from rewinddb.storage.rocks_options import RocksSettings
 
 FULL_SETTINGS: Final = RocksSettings(cache_bytes=256 << 20)
@@ -45,7 +45,6 @@ LINKED_SETTINGS: Final = RocksSettings(
 MERGED_BYTES: Final = 64 << 20  # of changed rows in memory
 ROW_OVERHEAD_BYTES: Final = 140  # two object headers and a dict slot
 STEP_ROWS: Final = 256  # merged rows per write, unless they are large
-STALL_RETRY_S: Final = 0.005
 
 IndexFunctions = Callable[[Table, Index], IndexFunction]
 
@@ -83,15 +82,6 @@ def scratch_directory(path: Path) -> Iterator[Path]:
         yield path
     finally:
         shutil.rmtree(path, ignore_errors=True)
-
-
-def outlasting_stalls[T](write: Callable[[], T]) -> T:
-    """Repeats a write for as long as a slow disk stalls the storage engine."""
-    while True:
-        try:
-            return write()
-        except Overloaded:
-            time.sleep(STALL_RETRY_S)
 
 
 def rebuild(
@@ -184,7 +174,7 @@ class LogReplay:
     they fill MERGED_BYTES. Any other entry is applied alone, after those before it unless it only changes system
     documents. The directory is therefore a state of the log only when `apply` has returned.
 
-    Rows of tables outside `table_ids` are skipped, and with `only_rows` so is everything but rows.
+    With `table_ids`, receipts and the rows of other tables are skipped, and with `only_rows` so is everything but rows.
     """
 
     machine: Machine
@@ -199,6 +189,7 @@ class LogReplay:
         self.raft_term = self.time_ms = self.entries = 0
         self._total = self.last_index - self._first_index
         self._rows: defaultdict[int, dict[bytes, bytes | None]] = defaultdict(dict)  # by table ID and key
+        self._receipts: list[ReceiptChange] = []
         self._bytes = 0
 
     def apply(self, entries: Iterable[LogEntry]) -> None:
@@ -214,6 +205,10 @@ class LogReplay:
                     size += ROW_OVERHEAD_BYTES + len(key)
                 size += len(row or b"")
                 rows[key] = row
+            if table_ids is None:
+                receipts = [change for entry in taken for change in receipts_in(entry.payload)]
+                self._receipts += receipts
+                size += sum(ROW_OVERHEAD_BYTES + len(record or b"") for _, record in receipts)
             self._bytes, self.entries = size, self.entries + len(taken)
             self.log_index, self.raft_term = taken[-1].log_index, taken[-1].raft_term
             self.time_ms = next((entry.time_ms for entry in reversed(taken) if entry.time_ms), self.time_ms)
@@ -250,7 +245,10 @@ class LogReplay:
                 self.machine.stage_merged(table_id, step, list(map(rows.pop, step)))
                 self._write()
                 self._report()
-        self._bytes = 0
+        if self._receipts:
+            self.machine.stage_merged_receipts(self._receipts)
+            self._write()
+        self._receipts, self._bytes = [], 0
 
     def _write(self, *entries: tuple[int, bytes]) -> None:
         """Writes what the machine has staged, and then applies the entries."""

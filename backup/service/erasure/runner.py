@@ -43,6 +43,7 @@ from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.storage_findings import StorageStatus
 from rewinddb.model.succession import handover_of
 from rewinddb.server.context import ServerContext
+from rewinddb.server.data.receipt_cleanup import forget_erased_results
 from rewinddb.server.jobs.documents import LogEvent, Timestamp
 from rewinddb.server.jobs.queue import SUCCESSFUL, Job
 from rewinddb.storage.engine_activity import is_compacting
@@ -370,6 +371,8 @@ class ErasureRunner:
         emptied = {key: [one.cluster_id for one in found if not one.protection] for key, found in self._others.items()}
         weights = {"backup": BACKUP_WEIGHT if self._documents.all(VAULTS) else 0, "members": 1}
         progress = PhasedProgress(lambda _, done, total: job.progress(100 * done / total, job.row.rows, 0), weights)
+        server = self._server
+        await server.fibers.run_task(partial(forget_erased_results, server.replica, server.machine, server.fibers))
         await self.purges.purge_vaults(job, emptied, lambda percent: progress("backup", percent, 100))
         job.check_cancelled()
         await self.purges.request_of_members(log_index)

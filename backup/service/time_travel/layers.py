@@ -17,11 +17,11 @@ from rewinddb.backup.recovery.reading.image_rows import CheckpointRows
 from rewinddb.backup.recovery.reading.row_versions import VersionReader
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import TargetScan, touching
-from rewinddb.backup.recovery.restore.rebuild import LINKED_SETTINGS, outlasting_stalls
+from rewinddb.backup.recovery.restore.rebuild import LINKED_SETTINGS
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import count_key, table_prefix
 from rewinddb.storage.machine import PART_BYTES
-from rewinddb.storage.rocks import RocksEngine
+from rewinddb.storage.rocks import RocksEngine, outlasting_stalls
 
 FEW_WRITES: Final = 10_000
 

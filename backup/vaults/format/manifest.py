@@ -187,6 +187,7 @@ class ImageManifest(BaseState):
 
     Attributes:
         depends_on: the backup on which this incremental one builds; None for a full backup.
+        receipts: the blocks of `images/receipts`.
     """
 
     image: str
@@ -206,6 +207,7 @@ class ImageManifest(BaseState):
     left_out: tuple[tuple[int, str], ...] = ()
     other_databases: tuple[tuple[str, str], ...] = ()
     depends_on: str | None = None
+    receipts: tuple[ImageBlock, ...] = ()
     ancestors: tuple[ImageManifest, ...] = field(default=(), compare=False, repr=False)
 
     @property
@@ -220,8 +222,8 @@ class ImageManifest(BaseState):
 
     @property
     def blocks(self) -> list[ImageBlock]:
-        """The blocks of rows that this backup itself stores."""
-        return [block for table in self.tables for block in table.blocks]
+        """The blocks of rows and of receipts that this backup itself stores."""
+        return [*(block for table in self.tables for block in table.blocks), *self.receipts]
 
     @property
     def index_blocks(self) -> list[ImageBlock]:

@@ -254,4 +254,4 @@ def _with_blocks(image: ImageManifest, copies: Mapping[str, ImageBlock]) -> Imag
     for table in image.tables:
         indexes = tuple(replace(index, blocks=copied(index.blocks)) for index in table.indexes)
         tables.append(replace(table, blocks=copied(table.blocks), indexes=indexes))
-    return replace(image, tables=tuple(tables))
+    return replace(image, tables=tuple(tables), receipts=copied(image.receipts))

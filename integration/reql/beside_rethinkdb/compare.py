@@ -102,6 +102,7 @@ class Endpoint:
 
     def _ask(self, body: bytes) -> dict[str, Any]:
         response: dict[str, Any] = orjson.loads(self._driver.ask(body, 1))
+        response.pop("outcome", None)  # RethinkDB's errors lack it
         return response
 
 

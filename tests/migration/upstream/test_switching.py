@@ -23,6 +23,7 @@ from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.frames import frame
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from rewinddb.proxy.listener import DriverListener
+from tests.outcomes import NOT_WRITTEN
 from tests.proxy.test_delegated_login import FakeAuthServers
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
@@ -303,7 +304,7 @@ def test_changefeeds_end_with_driver_error(world, begins_here):
         client.ask(1, CONTINUE)
         await w.held()
         w.switch.release(is_local=not begins_here)
-        ended = {"t": 16, "r": [FEED_ENDED], "b": []}
+        ended = {"t": 16, "r": [FEED_ENDED], "b": [], **NOT_WRITTEN}
         assert await client.answer() == (1, ended)
         client.ask(2, CONTINUE)
         assert await client.answer() == (2, ended)

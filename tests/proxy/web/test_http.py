@@ -26,6 +26,7 @@ from rewinddb.proxy.web.http_reql import MAX_CONNECTIONS, TIMEOUT_S, HttpConnect
 from rewinddb.proxy.web.pages import HttpContent
 from rewinddb.proxy.web.request_origin import RequestOrigin
 from rewinddb.proxy.web.web_login import MAX_SESSIONS, SESSION_IDLE_TIMEOUT_S, RequestCredentials, WebLogin
+from tests.outcomes import NOT_WRITTEN, UNKNOWN
 
 in_thread = threads.deferToThread
 WAIT, CHANGES, RANGE = 177, 152, 173
@@ -124,7 +125,12 @@ async def test_queries(web):
         assert run_query(server, key, 5, b"junk")["r"] == ["Client is buggy (failed to deserialize query)."]
         assert run_query(server, key, 6, [3])["r"] == ["Token 6 not in stream cache."]
         assert post(f"{server.url}/ajax/reql/close-connection", params={"conn_id": key}).status_code == 200
-        assert run_query(server, key, 7, [1, 5]) == {"t": 16, "r": ["This HTTP connection is not open."], "b": []}
+        assert run_query(server, key, 7, [1, 5]) == {
+            "t": 16,
+            "r": ["This HTTP connection is not open."],
+            "b": [],
+            **NOT_WRITTEN,
+        }
 
     await in_thread(session)
     assert server.clients.connections == {}
@@ -164,7 +170,7 @@ async def test_closing_a_connection_cancels_its_queries(web):
     slow = in_thread(run_query, server, key, 1, [1, [WAIT, []]])
     await until(lambda: server.evaluator.waiting)
     await in_thread(post, f"{server.url}/ajax/reql/close-connection", params={"conn_id": key})
-    assert await slow == {"t": 18, "e": 4200000, "r": [TERMINATED], "b": []}
+    assert await slow == {"t": 18, "e": 4200000, "r": [TERMINATED], "b": [], **UNKNOWN}
     assert server.clients.connections == {}
 
 
