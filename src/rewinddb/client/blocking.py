@@ -315,6 +315,10 @@ class _Connection:
     def close(self) -> None:
         self.shut_down()
         self._socket.close()
+        if isinstance(self._socket, ssl.SSLSocket):
+            # Python leaves a broken pipe in OpenSSL's error queue, which belongs to the thread, and then reports it
+            # again for healthy connections. Creating a TLS object empties that queue.
+            self._socket.context.wrap_bio(ssl.MemoryBIO(), ssl.MemoryBIO(), server_hostname="unused")
 
     def _set_timeout(self, timeout_s: float) -> None:
         self._socket.settimeout(timeout_s)

@@ -8,7 +8,7 @@ Invariant: once an attempt may have been applied, the key never changes, and no 
 """
 
 import re
-import secrets
+from os import urandom
 from typing import Any, Final
 
 from rethinkdb.errors import ReqlDriverError
@@ -50,7 +50,7 @@ class WriteKey:
             if now is None:
                 return None
             expires = int(now + min(remaining_s, MAX_LIFETIME_S)) + GRACE_S
-            self._use(f"auto.{secrets.token_hex(12)}.{expires}", expires)
+            self._use(f"auto.{urandom(12).hex()}.{expires}", expires)
         return self._options
 
     def discard(self) -> bool:
