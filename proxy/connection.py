@@ -116,6 +116,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         self._is_lost = False
         self._unsent = clients.unsent
         self._last_write_bytes = 0
+        self._held_s = 0.0  # since when its next request has waited for `_unsent`; 0 if it has not
         self._outbox: list[bytes] = []  # see flush
         self._outbox_bytes = 0
         self.partial_query_bytes = 0  # of a partially received query; included in clients.receiving_bytes
@@ -474,7 +475,7 @@ class Connection(SessionRunner, asyncio.Protocol):
         if query.noreply:  # no write may overtake it, and it has no response
             return super()._evaluate(query)
         slots = self.clients.slots
-        slots.enter(query)
+        slots.enter(query, self._held_s or query.started_s)
         try:
             return super()._evaluate(query)
         finally:
@@ -483,7 +484,9 @@ class Connection(SessionRunner, asyncio.Protocol):
     def _await_read(self, query: Query, read: DeferredResponse) -> None:
         slots = self.clients.slots
         if not slots.try_enter(query):
-            read = DeferredRead(read.answer, partial(slots.enter_later, query, read.begin))
+            read = DeferredRead(
+                read.answer, partial(slots.enter_later, query, self._held_s or query.started_s, read.begin)
+            )
         self._pool.promise(query, read, self._leave_slot)
 
     def _leave_slot(self, query: Query, answer: Response | None, error: ReqlError | Interrupted | None) -> None:
@@ -527,12 +530,15 @@ class Connection(SessionRunner, asyncio.Protocol):
             self._is_processing = False
             self.flush()
             clients.scheduler.charge(seconds() - start_s)
+        if not session.held:
+            self._held_s = 0.0
         self._update_reading(session)
         if self._is_finishing:
             self._disconnect_if_finished()
 
     def _next_actions(self, session: Session) -> list[Action] | None:
         if self._unsent.room < 0 and session.held and self._unsent.must_wait(self._run_scheduled):
+            self._held_s = self._held_s or self._pool.seconds()
             return None
         return session.process_next()
 

@@ -55,6 +55,10 @@ class MemoryUsage(Protocol):
     @property
     def max_bytes(self) -> int: ...
     @property
+    def uncontested_bytes(self) -> int:
+        """The part of `max_bytes` that no other process of the server would have to free first."""
+
+    @property
     def container_spare_bytes(self) -> Callable[[], int]:
         """Returns how much more all processes of its container may allocate together, which may be negative."""
 
@@ -133,7 +137,7 @@ class QueryGuard:
 
     def _spare_bytes(self, used: int, limit: int) -> int:
         expected = used + self.pool.run_queue_length * RUNNABLE_QUERY_BYTES
-        return limit - 2 * limit // HEADROOM_SHARE - expected
+        return min(limit, self.memory.uncontested_bytes) - 2 * limit // HEADROOM_SHARE - expected
 
     def _waits_for_relief(self, used: int, limit: int) -> bool:
         """Has the queues examined, outside the signal handler. Returns whether the abort of a query may wait."""

@@ -4,11 +4,11 @@ A query that has just begun has not taken its memory yet: it may be waiting for 
 the process would therefore admit a whole burst, so each query has a reserve until it ends or has had time to grow.
 """
 
-from collections import deque
+from bisect import insort
 from collections.abc import Callable
 from functools import partial
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 from rewinddb.proxy.connection_scheduler import ConnectionScheduler
 from rewinddb.proxy.fibers import FiberPool, WorkItem
@@ -22,6 +22,12 @@ MEASUREMENT_S: Final = 0.002
 MIN_SLOTS: Final = 4  # however little is spare
 
 
+class _Waiter(NamedTuple):
+    arrived_s: float
+    query: WorkItem
+    begin: Callable[[], object]
+
+
 class QuerySlots:
     """The queries of a process that have begun recently, and those that wait. `spare_bytes` is set to enforce that."""
 
@@ -31,7 +37,7 @@ class QuerySlots:
         self._scheduler = scheduler
         self._unsent = unsent
         self._began_s: dict[WorkItem, float] = {}  # by query, the oldest first
-        self._waiting: deque[tuple[WorkItem, Callable[[], object]]] = deque()
+        self._waiting: list[_Waiter] = []  # by arrival
         self._slots, self._measured_s = 0, -inf
         self._is_newest_next = self._has_timer = False
 
@@ -42,15 +48,17 @@ class QuerySlots:
         self._began_s[query] = self._pool.seconds()
         return True
 
-    def enter_later(self, query: WorkItem, begin: Callable[[DoneCallback], object], done: DoneCallback) -> None:
+    def enter_later(
+        self, query: WorkItem, arrived_s: float, begin: Callable[[DoneCallback], object], done: DoneCallback
+    ) -> None:
         """Calls `begin(done)` once the query has a slot."""
-        self._waiting.append((query, partial(begin, done)))
+        insort(self._waiting, _Waiter(arrived_s, query, partial(begin, done)), key=lambda waiter: waiter.arrived_s)
         self._schedule()
 
-    def enter(self, query: WorkItem) -> None:
+    def enter(self, query: WorkItem, arrived_s: float) -> None:
         """Waits for a slot, in the query's fiber."""
         if not self.try_enter(query):
-            self._pool.wait_for(partial(self.enter_later, query, lambda done: done(None)))
+            self._pool.wait_for(partial(self.enter_later, query, arrived_s, lambda done: done(None)))
 
     def leave(self, query: WorkItem) -> None:
         self._began_s.pop(query, None)
@@ -77,7 +85,7 @@ class QuerySlots:
             return
         if not self._is_full():
             self._is_newest_next = not self._is_newest_next
-            query, begin = self._waiting.pop() if self._is_newest_next else self._waiting.popleft()
+            _, query, begin = self._waiting.pop(-1 if self._is_newest_next else 0)
             if query.fiber is not None:  # otherwise it was cancelled meanwhile
                 self._began_s[query] = self._pool.seconds()
             self._schedule()

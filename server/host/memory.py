@@ -108,6 +108,10 @@ class ProcessMemory:
         self._follow_limits()
         return self._max_bytes
 
+    @property
+    def uncontested_bytes(self) -> int:
+        return self.max_bytes
+
     def used_bytes(self) -> int:
         """The current memory use. 0 on systems without Linux's /proc, where memory is not monitored."""
         if self._statm is None:

@@ -101,10 +101,14 @@ class SharedMemoryBudget:
     @property
     def max_bytes(self) -> int:
         """This process's current limit."""
+        return max((self._slots[MEMORY_LIMIT] or self._total_bytes) // self._count, self.uncontested_bytes)
+
+    @property
+    def uncontested_bytes(self) -> int:
+        """What the other processes leave."""
         slots = self._slots
         others = sum(slots[MEMORY : self._end]) - slots[self._slot]
-        total_bytes = slots[MEMORY_LIMIT] or self._total_bytes
-        return max(total_bytes // self._count, total_bytes - others)
+        return (slots[MEMORY_LIMIT] or self._total_bytes) - others
 
 
 class MemoryPlan:

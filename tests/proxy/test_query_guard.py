@@ -23,8 +23,12 @@ class Memory:
     max_bytes = 100 * MIN_VICTIM_BYTES
 
     def __init__(self) -> None:
-        self.used = self.others = 0
+        self.used = self.others = self.contested = 0
         self.container_bytes = sys.maxsize
+
+    @property
+    def uncontested_bytes(self) -> int:
+        return self.max_bytes - self.contested
 
     def used_bytes(self) -> int:
         return self.used
@@ -343,3 +347,10 @@ def test_relief_repeats_while_the_process_stays_above_its_limit(bench: Bench) ->
     memory.used -= queues[0].size  # the process has not grown, and gets no signal
     bench.clock.advance(RELIEF_INTERVAL_S)
     assert queues[0].size == 0 and not bench.clock.getDelayedCalls()
+
+
+def test_memory_that_another_process_still_holds_is_not_spare(bench: Bench) -> None:
+    limit = bench.memory.max_bytes
+    assert bench.guard.spare_bytes() == bench.guard.unsent_share(0) == limit * 7 // 8
+    bench.memory.contested = limit
+    assert bench.guard.spare_bytes() < 0 and bench.guard.unsent_share(0) == limit // 16

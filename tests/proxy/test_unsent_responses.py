@@ -52,7 +52,7 @@ class World:
         """The query runs until it is interrupted."""
 
         def work(query):
-            self.slots.enter(query)
+            self.slots.enter(query, arrived_s=name)
             try:
                 self.started.append(name)
                 self.pool.sleep(1000)
@@ -120,6 +120,14 @@ def test_burst_begins_as_far_as_memory_is_spare(world, spare, slots):
         world.pool.interrupt(query, "ended")
     world.clock.advance(0)
     assert world.started[slots:] == [slots, 18, slots + 1]
+
+
+def test_late_query_is_not_buried_by_older_ones_that_were_held_elsewhere(world):
+    world.slots.spare_bytes = lambda: 0
+    first, *_ = [world.run_query(arrived_s) for arrived_s in [*range(MIN_SLOTS + 5), 99, *range(20, 30)]]
+    world.pool.interrupt(first, "ended")
+    world.clock.advance(0)
+    assert world.started[MIN_SLOTS:] == [99]
 
 
 def test_long_queries_keep_their_slots_only_for_a_while(world):
