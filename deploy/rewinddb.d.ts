@@ -8,6 +8,8 @@ declare module 'rethinkdb-ts/lib/types.js' {
     atomic?: boolean;
     /** Reads the data at a recovery target, such as '-10m', 'index:48210' or a time. */
     at?: string | Date | RDatum<Date>;
+    /** The number of unsent changes that a changefeed of this query may hold. */
+    changefeedQueueSize?: number;
     /** Makes the query safe to repeat: a repeat with this key writes nothing, and returns the first result. */
     idempotencyKey?: string;
     /** Unix time in seconds after which the key is forgotten, and the query is refused. */

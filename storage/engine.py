@@ -96,6 +96,9 @@ class Engine(Reader, Protocol):
         Raises Overloaded (nothing was written; retry shortly), DiskFull or Corrupt.
         """
 
+    def get_uncached(self, key: bytes) -> bytes | None:
+        """Reads a key that is seldom read twice, past the row cache."""
+
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         """Returns those of some ascending keys that have a value."""
 

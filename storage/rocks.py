@@ -375,6 +375,9 @@ class RocksEngine(RocksReader):
         COMPACTIONS.resume()  # paused compactions may be the cause of the stall
         return self._write(changes, applied_index)
 
+    def get_uncached(self, key: bytes) -> bytes | None:
+        return super().get(key)
+
     def _write(self, changes: WriteSet, applied_index: int) -> None:
         batch = WriteBatch(raw_mode=True)
         for low, high in changes.ranges:

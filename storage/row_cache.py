@@ -24,7 +24,7 @@ MAX_VALUE_SHARE: Final = 64  # a value may take at most 1/N of the cache
 SMALL_BYTES: Final = 480  # objects of up to 512 bytes share Python's pools
 MAX_ABSENT: Final = 10_000  # cached absent keys
 LOOKUP_KEYS: Final = 64  # a read of more keys counts as a scan and is not cached
-ENTRY: Final = ord("i")  # first byte of index entry keys, which are not cached here
+UNCACHED: Final = frozenset(b"ik")  # the first bytes of the keys of index entries and receipts
 
 
 class RowCache:
@@ -167,7 +167,7 @@ class RowCache:
                     found[at] = known
                     put(key, known)
         for key, value in self._read_engine(keys, found, positions):
-            if key[0] != ENTRY:
+            if key[0] not in UNCACHED:
                 put(key, value)
 
     def _read_engine(
@@ -196,7 +196,7 @@ class RowCache:
         """
         self._batch = {}
         young, old, evicted, absent = self._young, self._old, self._evicted, self._absent
-        keys = {key for key in rows if key not in absent and key[0] != ENTRY}
+        keys = {key for key in rows if key not in absent and key[0] not in UNCACHED}
         absent.difference_update(rows)
         if not keys:
             return
@@ -234,10 +234,10 @@ class RowCache:
     def _note_absent(self, keys: Sequence[bytes]) -> None:
         if len(self._absent) + len(keys) > MAX_ABSENT:
             self._absent.clear()
-        self._absent.update([key for key in keys if key[0] != ENTRY])
+        self._absent.update([key for key in keys if key[0] not in UNCACHED])
 
     def _keep(self, key: bytes, value: bytes) -> None:
-        if key[0] == ENTRY:
+        if key[0] in UNCACHED:
             return
         if self._buffer is not None and len(value) < SMALL_BYTES:
             self._filled_buffer = self._buffer

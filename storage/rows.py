@@ -278,7 +278,7 @@ class LiveStore(Store):
 
     def receipt(self, receipt_id: bytes) -> tuple[bytes, bytes] | None:
         """Returns the slot and the record of a receipt (`model/receipts`), if there is one."""
-        value = self._read(RECEIPTS_PREFIX + receipt_id)
+        value = self._engine.get_uncached(RECEIPTS_PREFIX + receipt_id)
         return None if value is None else as_change(receipt_id, value)
 
     def readiness_changed(self) -> None:

@@ -60,6 +60,9 @@ class MemoryEngine(_MemoryReader):
                 table[key] = value
         self.applied_index = applied_index
 
+    def get_uncached(self, key: bytes) -> bytes | None:
+        return self.get(key)
+
     def existing(self, keys: Sequence[bytes]) -> set[bytes]:
         return {key for key in keys if self.get(key) is not None}
 

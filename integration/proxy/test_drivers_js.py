@@ -127,7 +127,7 @@ def test_vitest_setup_of_the_manual_isolates_files_and_removes_its_server(progra
 
 
 def test_retry_loop_of_the_manual_writes_once_across_failovers(programs, tmp_path):  # noqa: F811
-    [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function write" in block.code]
+    [loop] = [block.code for block in read_blocks("docs/javascript.md") if "function runOnce" in block.code]
     (programs / "write.mts").write_text(
         f"import {{ r }} from 'rethinkdb-ts'; {loop}"
         """const ports = JSON.parse(process.argv[2]);
@@ -136,7 +136,7 @@ def test_retry_loop_of_the_manual_writes_once_across_failovers(programs, tmp_pat
         const connect = () => r.connect({ host: '127.0.0.1', port: ports[turn++ % ports.length] });
         const add = r.table('t').get(0).update({ n: r.row('n').add(1) }, { returnChanges: true });
         const writer = async name => {
-          for (let n = 0; !isDone; n++) console.log((await write(connect, add, `${name} ${n}`)).changes[0].new_val.n);
+          for (let n = 0; !isDone; n++) console.log((await runOnce(connect, add, name + n)).changes[0].new_val.n);
         };
         await Promise.all(['a', 'b', 'c', 'd'].map(writer));"""
     )
