@@ -142,6 +142,7 @@ def test_key_that_a_wrong_clock_has_expired_is_replaced(shell):
         (WRITE, [LOST, *[NO_KEYS] * 100], OutcomeUnknownError),
         (WRITE, [NO_KEYS, LOST], OutcomeUnknownError),
         (WRITE, [NO_KEYS, failure("Cannot perform write: lost contact with primary replica")], OutcomeUnknownError),
+        (r.branch_reset("staging"), [LOST], OutcomeUnknownError),
         (r.http("url", method="POST"), [LOST], OutcomeUnknownError),
     ],
 )

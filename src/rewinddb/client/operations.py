@@ -111,7 +111,7 @@ class Operation:
     @property
     def is_single_attempt(self) -> bool:
         """Whether the query may be one that cannot be repeated once it has been sent."""
-        return self._key is not None and (self._request.calls_out or not self.session.accepts(KEY_OPTION))
+        return self._key is not None and (self._request.escapes_key or not self.session.accepts(KEY_OPTION))
 
     def next_request(self) -> bytes:
         remaining_s = self.remaining_s()
@@ -170,7 +170,7 @@ class Operation:
 
     def _can_start_again(self) -> bool:
         """Whether the query can be sent again after an attempt whose outcome is unknown."""
-        return self._key is None or (self._key.text is not None and not self._request.calls_out)
+        return self._key is None or (self._key.text is not None and not self._request.escapes_key)
 
     def _check_restart(self) -> None:
         if self._key is not None and self._key.is_in_doubt and not self._can_start_again():
@@ -196,7 +196,7 @@ class Operation:
         if code == "key_expired" and key.discard():  # the server's clock has moved since it was read
             self.session.forget_server_time()
             raise Interruption(error.message)
-        if outcome["retryable"] and not self._request.calls_out:
+        if outcome["retryable"] and not self._request.escapes_key:
             key.is_in_doubt |= outcome["written"] is not False
             raise Interruption(error.message)
         if outcome["written"] is None or code == "key_expired":
@@ -213,7 +213,7 @@ class Operation:
 
     def _outcome_unknown(self, cause: str) -> OutcomeUnknownError:
         key = self._key.text if self._key is not None and self._can_start_again() else None
-        advice = f"Its idempotency key is {key!r}." if key else "It had no idempotency key, so it was not repeated."
+        advice = f"Its idempotency key is {key!r}." if key else "No idempotency key covers it, so it was not repeated."
         return OutcomeUnknownError(f"The write may or may not have been applied. {cause} {advice}", key)
 
     def _raise_write_errors(self, result: Any, body: bytes) -> None:

@@ -1,5 +1,6 @@
 """A query and its run options in the form that is sent, and the tags that a block of code adds to its queries."""
 
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -28,6 +29,7 @@ _ORDINARY_READS: Final = frozenset(
     for kind in vars(ast).values()
     if getattr(kind, "build", None) is ast.RqlQuery.build and getattr(kind, "term_type", None) not in WRITES
 ) - {ast.Http}
+_MEMBER_TABLE: Final = re.compile(rb'\[14,\["rethinkdb"\]\],"(?:branches|connections|jobs|views)"')  # 14 is DB
 _FORMAT_OPTIONS: Final = {"TIME": "time_format", "BINARY": "binary_format", "GROUPED_DATA": "group_format"}
 _tags: Final[ContextVar[Mapping[str, str] | None]] = ContextVar("rewinddb.tags", default=None)
 
@@ -44,13 +46,13 @@ class Request:
 
     Attributes:
         writes: the query has a term that changes the database.
-        calls_out: it sends an HTTP request that may have effects, which no key can prevent from happening twice.
+        escapes_key: it has effects that no key covers: an HTTP request, or a write to the state of one member.
         key: only for a query that does either.
         has_context_tags: the latest text had the tags of the enclosing `tags` blocks.
     """
 
     # Class attributes, since most requests never set them.
-    writes = calls_out = has_context_tags = is_profiled = False
+    writes = escapes_key = has_context_tags = is_profiled = False
     key: WriteKey | None = None
     row_type: Any = None
     converters: Converters = NATIVE_FORMATS
@@ -67,8 +69,9 @@ class Request:
         self._term = self._encode(query)
         if options:
             self._read_options(options)
-        if self.writes or self.calls_out:
+        if self.writes or self.escapes_key:
             self.key = WriteKey(session, self._given_key)
+            self.escapes_key |= _MEMBER_TABLE.search(self._term) is not None
 
     def replace_term(self, term: Any) -> None:
         """For a feed, which starts at another position each time."""
@@ -127,5 +130,5 @@ class Request:
         elif kind is TypedTable and term is source_of_rows(self.query):
             self.row_type = term.row_type
         elif kind is ast.Http and "method" in term.optargs:
-            self.calls_out |= getattr(term.optargs["method"], "data", None) not in ("GET", "HEAD")
+            self.escapes_key |= getattr(term.optargs["method"], "data", None) not in ("GET", "HEAD")
         return term.build()
