@@ -60,6 +60,7 @@ PARTS: Final = {
     "documents": Part(QUERIES, "documents", "--rounds 1"),
     "chat": Part(QUERIES, "scale chat --seconds 30", "--users 100 --seconds 3"),
     "rolling_restart": Part(QUERIES, "rolling_restart", "--rate 20"),
+    "python_client": Part(QUERIES, "python_client", "--rounds 1"),
     "slow_failures": Part(QUERIES, "slow_failures", "--only-failover"),
     "readers": Part(QUERIES, "readers --seconds 1 --rounds 3", "--rows 2000 --seconds 0.5 --rounds 1"),
     "mixed_load": Part(QUERIES, "mixed_load --rows 50000 --seconds 3", "--rows 2000 --seconds 0.5"),
