@@ -58,7 +58,7 @@ def pop_key(query: list[Any], body: bytes, maybe_yield: MaybeYield) -> RequestKe
 def has_key(body: bytes) -> bool:
     """Whether a query has the run option. False for a malformed one."""
     try:
-        return KEY_MARKER in body and _QUERY.decode(body)[2].get(KEY_OPTION, b"null") != b"null"
+        return KEY_MARKER in body and bytes(_QUERY.decode(body)[2].get(KEY_OPTION, b"null")) != b"null"
     except msgspec.DecodeError, RecursionError, UnicodeDecodeError:
         return False
 
