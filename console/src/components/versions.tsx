@@ -154,6 +154,7 @@ function ConfirmWrite({
   now,
   next,
   message,
+  overwrites = false,
   onClose,
   onDone,
 }: {
@@ -162,11 +163,13 @@ function ConfirmWrite({
   now: Row | null;
   next: Row | null;
   message: string;
+  /** The listed fields are set even if they are being written. */
+  overwrites?: boolean;
   onClose: () => void;
   onDone: () => void;
 }) {
   const write: Action = async writer => {
-    const { undo } = await saveDocument(writer, docRef, now, next, { overwrites: true });
+    const { undo } = await saveDocument(writer, docRef, now, next, { overwrites });
     notify(message, 'Undo', later => undo(later).then(onDone));
     onDone();
   };
@@ -203,6 +206,7 @@ export const RestoreVersionDialog = ({ version, ...props }: DialogProps & { vers
   <ConfirmWrite
     {...props}
     title="Restore this version?"
+    overwrites
     next={version.row}
     message={`Restored the version of ${formatTime(Date.parse(version.time), true)}.`}
   />

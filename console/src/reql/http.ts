@@ -60,11 +60,20 @@ function noteSilence(): void {
 async function probe(): Promise<void> {
   if (document.hidden && !pending.size) return probeIn(QUIET_MS);
   const beganMs = performance.now();
-  // Without credentials, it does not queue behind slow queries for one of the browser's six connections.
-  const response = await fetch('./health/live', { credentials: 'omit', signal: AbortSignal.timeout(PROBE_MS) }).catch(
-    () => undefined,
-  );
-  if (response && response.status < 500) noteResponse();
+  const ask = async (credentials: RequestCredentials, isAlive: (status: number) => boolean): Promise<void> => {
+    const { status } = await fetch('./health/live', { credentials, signal: AbortSignal.timeout(PROBE_MS) });
+    if (!isAlive(status)) throw new Unreachable();
+  };
+  // A request without credentials does not queue behind slow queries for one of the browser's six connections, but a
+  // reverse proxy with its own login passes only one that has them.
+  const answers = [ask('omit', status => status === 200), ask('same-origin', status => status < 500)];
+  if (
+    await Promise.any(answers).then(
+      () => true,
+      () => false,
+    )
+  )
+    noteResponse();
   else if (heardMs < beganMs) noteSilence();
 }
 

@@ -55,7 +55,7 @@ def test_version_is_restored(server, conn, people, spoiled, page):
     browser = open_versions(page)
     with counting_visits(server, people):
         browser.until("[aria-label=Versions]", "newer versions")
-        browser.click(".versions li:nth-last-child(2) .version")
+        click_in_spoiled_version(browser, "+ li .version")  # the one before it
         browser.click("text=Restore this version")
         browser.click("text=Apply")
         browser.until(".toast", "Restored the version")

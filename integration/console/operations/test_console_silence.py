@@ -112,6 +112,21 @@ def test_slow_queries_on_all_connections_are_no_silence(page):
     assert not browser.exists(ALARM)
 
 
+def test_proxy_that_needs_credentials_is_no_silence(page):
+    browser = page("users")
+    browser.js(
+        """const send = fetch;
+        window.fetch = (url, init) =>
+          init?.credentials === 'omit' ? Promise.reject(new TypeError()) : send(url, init)"""
+    )
+    browser.set_offline(is_offline=True)
+    try:
+        browser.until(ALARM)
+    finally:
+        browser.set_offline(is_offline=False)
+    browser.until_gone(ALARM)
+
+
 @pytest.fixture
 def backed_up(start, tmp_path):
     server = start()
