@@ -131,7 +131,6 @@ class LinkManager(Protocol):
     @property
     def member(self) -> MessageReceiver: ...
     def is_connected_from(self, hello: Hello) -> bool: ...
-    def is_too_old(self, hello: Hello) -> bool: ...
     def on_peer_connected(self, member_id: int) -> None: ...
     def log_refusal(self, address: str, problem: str) -> None: ...
 
@@ -172,7 +171,6 @@ class PeerConnection(TwistedProtocol):
             dialed_member=dialed_member,
             admit=links.admit,
             is_connected=links.is_connected_from,
-            is_too_old=links.is_too_old,
             max_bytes=links.limits.frame_bytes,
         )
         self._socket: Any = None
@@ -197,12 +195,6 @@ class PeerConnection(TwistedProtocol):
     def peer(self) -> Peer | None:
         """The remote server, once authenticated."""
         return self._handshake.peer
-
-    @property
-    def process(self) -> str:
-        """The identifier of the remote process, once its hello has arrived."""
-        hello = self._handshake.hello
-        return "" if hello is None else process_of(hello)
 
     def connectionMade(self) -> None:
         """Starts the handshake and its timeout."""

@@ -8,8 +8,7 @@ Invariant: a read succeeds only in the term of a reply to a request that was sen
 that reply covers every committed entry and every acknowledged soft write. Otherwise the read fails with NotLeader, and
 the caller forwards it.
 
-Requests and replies are READ_INDEX messages that bypass the core. A leader without this protocol passes a request to
-its core, whose reply ignores soft writes. That reply lacks the `CONFIRMED` context, so it is not used.
+Requests and replies are READ_INDEX messages that bypass the core. Only a reply with the context `CONFIRMED` is used.
 """
 
 from collections.abc import Callable, Sequence
@@ -80,7 +79,6 @@ class FollowerReads:
         self._gather_timer: Any = None
         self._expected_count = 1  # the reads that were pending at the last reply
         self._request_count = 0
-        self._unsupported_term = -1  # a term whose leader lacks this protocol
         self._lagging_until = (0, 0)  # the (Raft term, log index) of a reply that was not applied in time
         self._is_stopped = False
 
@@ -105,7 +103,6 @@ class FollowerReads:
             not self._is_stopped
             and not self.node.is_paused
             and core.leader_id not in (NO_MEMBER, core.id)
-            and core.raft_term != self._unsupported_term
             and (core.raft_term, self.node.applied_index) >= self._lagging_until
         )
 
@@ -142,8 +139,6 @@ class FollowerReads:
             return
         self._requested = None
         self._expected_count = len(batch.callbacks) + len(self._next.callbacks)
-        if not reply.reject and reply.context != CONFIRMED:
-            self._unsupported_term = reply.raft_term
         if reply.context == CONFIRMED and reply.raft_term == batch.raft_term:
             batch.log_index = reply.index
             self.unapplied.append(batch)

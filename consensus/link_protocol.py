@@ -30,7 +30,7 @@ from cryptography.hazmat.primitives.poly1305 import Poly1305
 
 from rewinddb.consensus.handshake import SharedKey
 from rewinddb.consensus.messages import Natural
-from rewinddb.consensus.releases import LINK_FEATURES, LINK_VERSIONS, TOO_FAR_APART
+from rewinddb.consensus.releases import LINK_VERSIONS, TOO_FAR_APART
 from rewinddb.model.errors import RewindError
 from rewinddb.model.undecodable import UNDECODABLE
 
@@ -308,7 +308,6 @@ class LinkHandshake:
         dialed_member: int = 0,
         admit: Admit | None = None,
         is_connected: Callable[[Hello], bool] = lambda _hello: False,
-        is_too_old: Callable[[Hello], bool] = lambda _hello: False,
         max_bytes: int = DEFAULT_FRAME_BYTES,
     ) -> None:
         """Prepares a handshake.
@@ -317,7 +316,6 @@ class LinkHandshake:
             nonce: Fresh random bytes.
             dialed_member: The member being dialed, or 0 on the listening side.
             is_connected: Returns whether another server is already connected as the member in a given `Hello`.
-            is_too_old: Returns whether the process that sent a `Hello` has turned out to be too old.
         """
         self.peer: Peer | None = None
         self.outgoing = FrameCodec()
@@ -327,7 +325,6 @@ class LinkHandshake:
         self._dialed_member = dialed_member
         self._admit = admit
         self._is_connected = is_connected
-        self._is_too_old = is_too_old
         self._max_bytes = max_bytes
         self._other: Hello | None = None
         self._other_bytes = b""
@@ -340,7 +337,7 @@ class LinkHandshake:
             dialed_member,
             identity.server_id,
             nonce,
-            [f"{PROCESS_FEATURE}{identity.process}", *LINK_FEATURES],
+            [f"{PROCESS_FEATURE}{identity.process}"],
         )
         self._own_bytes = _encoder.encode(self._own)
 
@@ -409,8 +406,7 @@ class LinkHandshake:
         if hello.magic != MAGIC or len(hello.nonce) != NONCE_BYTES or hello.nonce == self._own.nonce:
             raise LinkBroken("The peer does not use the RewindDB cluster protocol.")
         self._version = min(hello.newest, self._own.newest)
-        lacks_features = hello.newest < self._own.newest and not {*hello.features} >= {*LINK_FEATURES}
-        if self._version < max(hello.oldest, self._own.oldest) or lacks_features or self._is_too_old(hello):
+        if self._version < max(hello.oldest, self._own.oldest):
             raise LinkRefused(TOO_FAR_APART)
         if hello.cluster_id != own.cluster_id:
             raise OtherCluster(hello)

@@ -29,10 +29,9 @@ from rewinddb.consensus.connections import (
     NetworkReactor,
     OutgoingConnection,
 )
-from rewinddb.consensus.link_protocol import Channel, Hello, LinkIdentity, LinkLimits, process_of
+from rewinddb.consensus.link_protocol import Channel, Hello, LinkIdentity, LinkLimits
 from rewinddb.consensus.messages import Kind, Message, encode_message, entries_bytes
 from rewinddb.consensus.raftlog import SnapshotUnavailable
-from rewinddb.consensus.releases import TOO_FAR_APART
 from rewinddb.consensus.snapshot_transfer import SnapshotSender, SnapshotSink, SnapshotSource, SnapshotStore
 from rewinddb.model.backoff import Backoff
 from rewinddb.model.errors import BadSetting
@@ -298,7 +297,6 @@ class PeerLinks:
         self._links: dict[int, PeerLink] = {}
         self._is_running = False
         self._unreachable: set[int] = set()
-        self._too_old: dict[int, str] = {}  # the refused process of each member
         self._refused: dict[tuple[str, str], int] = {}
 
     @property
@@ -385,17 +383,6 @@ class PeerLinks:
         """Whether another process is connected as the same member, which implies a copied data directory."""
         caller = self.incoming.get(hello.member_id)
         return caller is not None and caller.is_from_other_process(hello)
-
-    def refuse_as_too_old(self, member_id: int) -> None:
-        """Closes both links to a member whose hello did not show its age, and refuses them until it restarts."""
-        if (incoming := self.incoming.get(member_id)) is not None:
-            self._too_old[member_id] = incoming.process
-            incoming.abort(TOO_FAR_APART)
-        if (link := self._links.get(member_id)) is not None and link.connection is not None:
-            link.connection.abort(TOO_FAR_APART)
-
-    def is_too_old(self, hello: Hello) -> bool:
-        return self._too_old.get(hello.member_id) == process_of(hello)
 
     def has_incoming(self, member_id: int) -> bool:
         """Whether the member's own connection to this server is open, so that it can answer."""

@@ -5,28 +5,13 @@ from typing import Final
 
 from rewinddb.model.features import NEW_FEATURES
 
-PREVIOUS_RELEASE: Final = "0.10.0"
+PREVIOUS_RELEASE: Final = "0.11.0"
 
-LINK_VERSIONS: Final = (2, 3)
-"""The link version of the previous release, and this one's. Each release raises both by one.
+LINK_VERSIONS: Final = (3, 4)
+"""The link version of the previous release, and this one's. Each release raises both by one."""
 
-All releases up to 0.10.0 have version 2. Those up to 0.8.0 lack one of LINK_FEATURES, and 0.9.0 is recognized by its
-first status report.
-"""
-
-LINK_FEATURES: Final = (
-    "rocksdb checkpoint 2", "forwarded logins", "chained writes", "compressed catch-up", "refills", "departures",
-    "follower feeds", "change streams", "views on followers",
-)  # fmt: skip
-"""What a link announces, because 0.10.0 uses each of these only with a peer that does."""
-
-MEMBER_FEATURES: Final = (
-    "checkpoint snapshots", "joint changes", "images by followers", "packed rows", "cut-overs", "confirmed releases",
-    "log stretches", "kept tables", "atomic queries", "unique indexes", "row expiry", "erasure",
-    "the history permission", "schemas", "demote and promote", "undo by shape, period or field", "undo by value",
-    *NEW_FEATURES,
-)  # fmt: skip
-"""What a member's document lists, because a release uses each of these only once all members do."""
+MEMBER_FEATURES: Final = ("tags", "where", *NEW_FEATURES)
+"""What a member's document lists, because this release or the previous one uses each only once all members do."""
 
 TOO_FAR_APART: Final = (
     "The versions of these servers are more than one release apart, and a rolling upgrade works only from the previous "

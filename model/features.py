@@ -9,9 +9,7 @@ ERASURE: Final = "erasure"
 HISTORY_PERMISSION: Final = "the history permission"
 SCHEMAS: Final = "schemas"
 SWITCHOVER: Final = "demote and promote"
-TAGS: Final = "tags"
-WHERE: Final = "where"
 IDEMPOTENCY_KEYS: Final = "idempotency_key"
 
-NEW_FEATURES: Final = (TAGS, WHERE, IDEMPOTENCY_KEYS)
-"""Those that the previous release lacks. Some are also fields of jobs. They do not endanger a cutover's rollback."""
+NEW_FEATURES: Final = (IDEMPOTENCY_KEYS,)
+"""Those that the previous release lacks. They do not endanger a cutover's rollback."""

@@ -125,10 +125,6 @@ class Succession(Document, frozen=True, kw_only=True):
     def is_current(self) -> bool:
         return self.role == "current"
 
-    @property
-    def refuses_reads(self) -> bool:
-        return self.replaced_by is not None
-
     def is_fenced_by(self, number: int, cluster_id: str) -> bool:
         """Whether the newest claim of its family, which has this number and holder, replaces this cluster."""
         return cluster_id != self.cluster_id and number > self.number
@@ -171,7 +167,7 @@ def succession_of(catalog: Catalog, cluster_id: str) -> Succession:
 def replaced_cluster(catalog: Catalog) -> str:
     """Returns the ID of the cluster that refuses reads because it is replaced, or "". Reads check it cheaply."""
     stored = SUCCESSION.get(catalog, KEY)
-    return stored.cluster_id if stored is not None and stored.refuses_reads else ""
+    return stored.cluster_id if stored is not None and stored.replaced_by is not None else ""
 
 
 class Handover(Document, frozen=True, kw_only=True):

@@ -84,7 +84,8 @@ def test_rolling_upgrade_under_load_loses_no_write(tmp_path, rng, previous):
         assert history.added
         with cluster.leader().connect() as conn:
             history.check(conn)
-            wait_until(lambda: r.table("sequences").get("none").delete().run(conn, tags={"a": "b"}), "the use of tags")
+            keyed = r.table("sequences").get("none").delete()
+            wait_until(lambda: keyed.run(conn, idempotency_key="a"), "the use of idempotency keys")
             assert TARGETS.get("t").run(conn).items() >= target.items()
         row_ids = r.table("rows", read_mode="outdated")["id"].coerce_to("array")
         for member in cluster.members:
@@ -100,9 +101,9 @@ def test_member_goes_back_before_the_last_one_is_upgraded(tmp_path, previous):
         for count, command in enumerate((COMMAND, previous), 1):
             assert member.process.stop() == 0
             cluster.make_leader(member.start(command=command))
-            r.table("t").insert({}).run(conn := member.connect())
-            with pytest.raises(r.ReqlError, match=r"Cannot use `tags` while|Unrecognized global optional argument"):
-                r.table("t").insert({}).run(conn, tags={"request": "1"})
+            r.table("t").insert({}).run(conn := member.connect(), tags={"request": "1"})
+            with pytest.raises(r.ReqlError, match=r"Cannot use `idempotency_key` while|Unrecognized global optional"):
+                r.table("t").insert({}).run(conn, idempotency_key="1")
             assert r.table("t").count().run(conn) == count
 
 

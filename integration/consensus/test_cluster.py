@@ -151,8 +151,7 @@ def command(member, *arguments, codes=(0,)):
 
 def test_lost_server_is_replaced(cluster_of):
     cluster = cluster_of(3)
-    first, second, third = cluster.members
-    with first.connect() as conn:
+    with cluster.leader().connect() as conn:
         r.table_create("t").run(conn)
         r.table("t").insert([{"id": n} for n in range(500)]).run(conn)
     lost = cluster.followers()[0]
@@ -176,7 +175,7 @@ def test_lost_server_is_replaced(cluster_of):
     with fourth.connect() as conn:
         assert r.table("t").count().run(conn) == 500
         wait_until(lambda: r.table("t", read_mode="outdated").count().run(conn) == 500, "all rows on the new member")
-    assert third in cluster.members or second in cluster.members
+    assert [row["id"] for row in cluster.rows()] == [one.id for one in cluster.members]
 
 
 def test_removed_member_exits(cluster_of):

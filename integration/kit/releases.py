@@ -11,7 +11,7 @@ from integration.kit.installation import CONSTRAINTS, install_quickly, run
 
 RELEASES = (
     "e96282c", "9f16153", "827bca5c", "1fa7f29b", "9378c4fd", "9e141138", "2b62f65e", "96a89f8f", "62cc611e",
-    "82ac714f", "a6e43c4c", "da068a44",
+    "82ac714f", "a6e43c4c", "da068a44", "913f8e5c",
 )  # fmt: skip
 """Oldest first. Every later build opens what they stored."""
 

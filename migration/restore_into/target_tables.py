@@ -17,7 +17,6 @@ from rewinddb.migration.replication.documents import Placement
 from rewinddb.migration.restore_into.remote_table import RemoteTable
 from rewinddb.migration.restore_into.table_diff import RowSource
 from rewinddb.migration.source_jobs.worker.messages import REPLICA_STATES, ReplicaState
-from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_time
 from rewinddb.model.selection import SYSTEM_DATABASE, Selection, TableName
 from rewinddb.model.table_definition import GapPeriod, dumped_fields
@@ -45,15 +44,10 @@ class TableAtTarget:
 
 
 def replica_states(server: ConnectionParams, moment: str, selection: Selection) -> dict[str, ReplicaState]:
-    """Returns the selected replicas by UUID, or none from a release without proofs. Raises ToolFailed."""
+    """Returns the selected replicas by UUID. Raises ToolFailed."""
     query = r.db(SYSTEM_DATABASE).table(REPLICA_STATES).get([moment, list(map(str, selection.names))])["tables"]
     with closing(DriverSession(server)) as session:
-        try:
-            return {state.id: state for state in msgspec.convert(session.run("", query), list[ReplicaState])}
-        except ToolFailed as error:
-            if f"{REPLICA_STATES}` does not exist" not in error.message:
-                raise
-            return {}
+        return {state.id: state for state in msgspec.convert(session.run("", query), list[ReplicaState])}
 
 
 def tables_at(server: ConnectionParams, moment: str, selection: Selection) -> list[TableAtTarget]:

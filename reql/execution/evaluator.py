@@ -14,7 +14,6 @@ from rewinddb.model import datum as d
 from rewinddb.model.erasure import erasure_ids
 from rewinddb.model.errors import NotLeader, ReqlCompileError, ReqlError, ReqlQueryLogicError, RewindError
 from rewinddb.model.exact_bytes import compact_copy
-from rewinddb.model.features import TAGS
 from rewinddb.model.json_size import CHECK_JSON_SIZE
 from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
@@ -383,16 +382,15 @@ class ReqlEvaluator:
         self, shape: CompiledQuery, query: WritingQuery, parameters: RequestParameters, stats: Entry
     ) -> bytes | DeferredResponse | None:
         world, key, claim = self._world, parameters.key, None
-        try:
-            if parameters.tags:
-                world.data.require_feature(TAGS)
-                query = WritingQuery(*query.client, query.text, parameters.tags)
-            if key is not None:
+        if parameters.tags:
+            query = WritingQuery(*query.client, query.text, parameters.tags)
+        if key is not None:
+            try:
                 claim = world.data.receipts.claim_new(query.client[0], key, query_digest(key, shape.db_name))
-                if claim is None:
-                    return None
-        except ReqlError, RewindError:
-            return None  # `run` reports it
+            except ReqlError, RewindError:
+                return None  # `run` reports it
+            if claim is None:
+                return None
         assert shape.write is not None
         try:
             return write_inline(shape.write, world, query, parameters, shape.slot_count, stats, claim)
@@ -552,7 +550,6 @@ class ReqlEvaluator:
             if shape.reads_applied_rows:
                 query.known_erasures = self._world.data.catalog.derived(erasure_ids)
             if parameters.__class__ is RequestParameters and parameters.tags:
-                self._world.data.require_feature(TAGS)
                 query.tags = parameters.tags
         if parts is not None:
             env.divide(parts)

@@ -676,7 +676,7 @@ def has_constant_name(node: Node) -> bool:
 def require_current_rows(env: Env) -> None:
     """A successor may have changed any row. A cluster that is only demoted does not know whether it has one."""
     succession = succession_of(env.world.data.catalog, env.world.cluster_id)
-    if succession.refuses_reads and env.read_mode != "outdated":
+    if succession.replaced_by is not None and env.read_mode != "outdated":
         raise ReqlOpFailedError(
             f'{succession.refusal()}  Its rows may be stale, so reading them needs the read mode "outdated" '
             "(--read-outdated)."

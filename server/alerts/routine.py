@@ -34,9 +34,8 @@ class Occasion(Document, frozen=True, kw_only=True):
 
 
 class ShapeHistory(Document, frozen=True, kw_only=True):
-    """The occasions of one shape, oldest first. `days` has the newest day, without which a leader of 0.10.0 fails."""
+    """The occasions of one shape, oldest first."""
 
-    days: Sequence[tuple[int, int]] = ()
     occasions: Sequence[Occasion] = ()
 
     @property
@@ -59,7 +58,7 @@ class ShapeHistory(Document, frozen=True, kw_only=True):
         )
         largest = sorted(kept, key=attrgetter("is_emptied", "rows"))[-KEPT_OCCASIONS:]
         kept = [one for at, one in enumerate(kept) if one in largest or at >= len(kept) - KEPT_OCCASIONS]
-        return ShapeHistory(days=[(time_ms // DAY_MS, newest.rows)], occasions=[*kept, newest])
+        return ShapeHistory(occasions=[*kept, newest])
 
     def is_routine(self, found: DestructiveQuery) -> bool:
         """Judges a finding that this history already includes.

@@ -93,7 +93,6 @@ class Links(Protocol):
     def set_members(self, addresses: Mapping[int, tuple[str, int]]) -> None:
         """Sets the members to connect to, and closes other links."""
 
-    def refuse_as_too_old(self, member_id: int) -> None: ...
     def is_linked(self, member: int) -> bool: ...
     def link_problem(self, member: int) -> str: ...
     def sent_bytes(self, member: int) -> int: ...
@@ -474,9 +473,6 @@ class Cluster:
 
     def _on_status(self, member: int, message: bytes) -> None:
         status = self._member_statuses.on_status(member, message)
-        if status.probe is None:  # 0.9.0, whose hello is the same as that of 0.10.0
-            self.links.refuse_as_too_old(member)
-            return
         self._update_address(member, status.address)
         if status.is_disk_full:
             self.on_disk_status()

@@ -7,7 +7,6 @@ from collections.abc import Callable
 
 from rewinddb.model.documents import Row, to_datum
 from rewinddb.model.errors import ReqlOpFailedError, RewindError
-from rewinddb.model.features import NEW_FEATURES
 from rewinddb.server.jobs.queue import FAILED, JobDeleted, JobDocument, JobQueue
 from rewinddb.server.system_tables import RowChange, SystemTable
 from rewinddb.server.system_tables.table import ListRows
@@ -38,8 +37,6 @@ def job_table[JobT: JobDocument](
             return None
         if change.old is not None:
             raise ReqlOpFailedError(f"A row of `{collection.name}` cannot be changed; delete it to cancel the job.")
-        for feature in filter(change.new.__contains__, NEW_FEATURES):
-            change.env.data.require_feature(feature)  # an older leader would resume the job without this selector
         job, waits = make(change)
         change.effects.append(collection.put(change.catalog, change.key, job))
 

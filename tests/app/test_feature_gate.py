@@ -8,7 +8,7 @@ from rewinddb.migration.replication.ownership import FINISHED, OWNED, OWNERSHIP,
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Kind
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.features import SCHEMAS, TAGS
+from rewinddb.model.features import IDEMPOTENCY_KEYS, SCHEMAS
 from rewinddb.server.cluster.members import Member
 
 
@@ -26,13 +26,13 @@ def test_cutover_closes_the_gate_until_it_is_finished(state):
     gate.require(SCHEMAS)
 
 
-def test_tags_wait_until_all_other_members_have_them():
+def test_keys_wait_until_all_other_members_have_them():
     catalog = Catalog()
     gate = FeatureGate(Features(), catalog, "c", 1)
     catalog.apply(Member(1, "c", "s1", "own", "a:1").effect())
-    gate.require(TAGS)
-    catalog.apply(Member(2, "c", "s2", "older", "b:1").effect())
+    gate.require(IDEMPOTENCY_KEYS)
+    catalog.apply(Member(2, "c", "s2", "older", "b:1", features=()).effect())
     with pytest.raises(ReqlOpFailedError, match="older version: older"):
-        gate.require(TAGS)
-    catalog.apply(Member(2, "c", "s2", "older", "b:1", features=(TAGS,)).effect())
-    gate.require(TAGS)
+        gate.require(IDEMPOTENCY_KEYS)
+    catalog.apply(Member(2, "c", "s2", "older", "b:1", features=(IDEMPOTENCY_KEYS,)).effect())
+    gate.require(IDEMPOTENCY_KEYS)

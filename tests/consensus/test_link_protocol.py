@@ -23,7 +23,6 @@ from rewinddb.consensus.link_protocol import (
     LinkIdentity,
     LinkRefused,
 )
-from rewinddb.consensus.releases import LINK_FEATURES
 
 ONE = LinkIdentity("cluster", 1, "server-1", b"a secret of the cluster")
 TWO = LinkIdentity("cluster", 2, "server-2", b"a secret of the cluster")
@@ -62,14 +61,13 @@ class Ends:
 def test_handshake_completes_with_any_chunking(cut: int) -> None:
     ends = Ends()
     ends.talk(cut)
-    assert ends.dialer.peer == link_protocol.Peer(2, "server-2", 3)
-    assert ends.listener.peer == link_protocol.Peer(1, "server-1", 3)
+    assert ends.dialer.peer == link_protocol.Peer(2, "server-2", 4)
+    assert ends.listener.peer == link_protocol.Peer(1, "server-1", 4)
 
 
 def test_wire_format_matches_earlier_versions(monkeypatch: pytest.MonkeyPatch) -> None:
     """Rolling upgrades depend on this. A different format needs a new protocol version."""
     monkeypatch.setattr(link_protocol, "LINK_VERSIONS", (2, 2))
-    monkeypatch.setattr(link_protocol, "LINK_FEATURES", ())
     dialer, listener = LinkHandshake(ONE, b"d" * 32, dialed_member=2), LinkHandshake(TWO, b"l" * 32)
     expected_text = [dialer.begin()]
     assert list(listener.receive(expected_text[0], expected_text.append)) == []
@@ -160,7 +158,7 @@ def test_only_listener_checks_for_duplicate_connection() -> None:
     ends = Ends()
     ends.dialer = LinkHandshake(ONE, b"d" * 32, dialed_member=2, is_connected=lambda hello: True)
     ends.talk()
-    assert (ends.refusals, ends.dialer.peer) == ([], link_protocol.Peer(2, "server-2", 3))
+    assert (ends.refusals, ends.dialer.peer) == ([], link_protocol.Peer(2, "server-2", 4))
 
 
 def test_other_cluster_is_refused() -> None:
@@ -212,13 +210,10 @@ def test_large_frame_mac_matches_earlier_versions() -> None:
         assert frame[5:21] == Poly1305.generate_tag(own_key.digest(), payload)
 
 
-@pytest.mark.parametrize(("versions", "features"), [((4, 5), LINK_FEATURES), ((2, 2), LINK_FEATURES[:-1])])
-def test_distant_release_is_refused_with_advice(
-    versions: tuple[int, int], features: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
-) -> None:
+@pytest.mark.parametrize("versions", [(5, 6), (2, 2)])
+def test_distant_release_is_refused_with_advice(versions: tuple[int, int], monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patches:
         patches.setattr(link_protocol, "LINK_VERSIONS", versions)
-        patches.setattr(link_protocol, "LINK_FEATURES", features)
         hello = LinkHandshake(ONE, b"d" * 32, dialed_member=2).begin()
     with pytest.raises(link_protocol.LinkRefused, match="Stop all members"):
         list(LinkHandshake(TWO, b"l" * 32).receive(hello, bytes))

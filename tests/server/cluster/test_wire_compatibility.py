@@ -28,7 +28,6 @@ SERVER_RANDOM = b"\2" * 32
 @pytest.fixture(autouse=True)
 def announce_as_released(monkeypatch):
     monkeypatch.setattr(link_protocol, "LINK_VERSIONS", (2, 2))
-    monkeypatch.setattr(link_protocol, "LINK_FEATURES", ())
 
 
 def digest(*messages):
