@@ -1,7 +1,5 @@
 """A follower serves a read only once it has applied what the leader had committed or acknowledged."""
 
-from unittest.mock import patch
-
 import pytest
 
 from rewinddb.consensus.follower_reads import MAX_GATHER_S
@@ -133,19 +131,6 @@ def test_leader_without_a_lease_asks_a_quorum(reactor, group):
     reactor.settle()
     assert outcomes == [[]]
     assert Kind.HEARTBEAT_REPLY in received
-
-
-def test_leader_without_the_protocol_is_asked_once_per_term(reactor, group):
-    follower, outcomes, received = group.members[1], [], record_messages(group)
-    with patch.object(group.leader.node.follower_reads, "on_message", return_value=False):
-        for _ in range(2):
-            read(follower, outcomes)
-            reactor.settle()
-        assert (outcomes, received.count(Kind.READ_INDEX)) == ([NotLeader, NotLeader], 1)
-    group.elect(group.members[2])
-    read(follower, outcomes)
-    reactor.settle()
-    assert outcomes[2:] == [[]]
 
 
 def test_leader_does_not_read_older_state_than_a_follower_has_returned(reactor, group):

@@ -168,7 +168,7 @@ def test_other_cluster_is_refused() -> None:
     assert ends.refusals == [reason, f"The other server refuses the link: {reason}"]
 
 
-@pytest.mark.parametrize(("versions", "agreed"), [((2, 2), 2), ((3, 4), 3), ((1, 1), None), ((4, 5), None)])
+@pytest.mark.parametrize(("versions", "agreed"), [((2, 3), 3), ((4, 5), 4), ((2, 2), None), ((5, 6), None)])
 def test_highest_common_version_is_used(
     versions: tuple[int, int], agreed: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
