@@ -17,9 +17,12 @@ export function AccountDialog({
 }) {
   const [{ id, password }, bind] = useFields({ id: '', password: '' });
   const save: Action = async writer => {
-    if (user !== undefined) return writer.write(system('users').get(user).update({ password }));
+    if (user !== undefined) return writer.write(system('users').get(user).update({ password }), { repeats: false });
 
-    await writer.write(system('users').insert({ id, password }), { ifTaken: `A user named ${id} already exists.` });
+    await writer.write(system('users').insert({ id, password }), {
+      ifTaken: `A user named ${id} already exists.`,
+      repeats: false,
+    });
     return onCreated?.(id);
   };
   return (

@@ -49,7 +49,7 @@ export function NewBranch({ onClose }: { onClose: () => void }) {
     };
     const response = await writer.write<{ changes: { new_val: BranchRow }[] }>(
       own('branches').insert(row, { returnChanges: true }),
-      { ifTaken: `A branch named ${name} already exists.` },
+      { ifTaken: `A branch named ${name} already exists.`, repeats: false },
     );
     setCreated(response.changes[0]!.new_val);
     return false;

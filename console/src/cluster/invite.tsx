@@ -32,6 +32,7 @@ export function Invite({ onClose }: { onClose: () => void }) {
   const invite: Action = async writer => {
     const response = await writer.write<{ changes: { new_val: Required<InvitationRow> }[] }>(
       system('invitations').insert({ hours: Number(hours), learner }, { returnChanges: true }),
+      { repeats: false },
     );
     setToken(response.changes[0]!.new_val.token);
     return false;

@@ -193,7 +193,7 @@ export function Card({
                 action: 'Remove',
                 isDestructive: true,
                 change: writer =>
-                  writer.write(row.delete(), { isLast: onRemoved !== undefined }).then(
+                  writer.write(row.delete(), { repeats: onRemoved === undefined }).then(
                     () => onRemoved?.(true),
                     (error: Error) => {
                       if (!onRemoved || !(error instanceof Unreachable)) throw error;

@@ -148,7 +148,9 @@ export default function Branches() {
           onClose={() => setStep(undefined)}
           onAction={async writer => {
             const branch = own('branches').get(step.branch.name);
-            await writer.write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }));
+            await writer.write(step.kind === 'drop' ? branch.delete() : branch.update({ reset: true }), {
+              repeats: false,
+            });
             notify(`${step.branch.name} was ${step.kind === 'drop' ? 'deleted' : 'reset'}.`);
           }}
         >

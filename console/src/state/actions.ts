@@ -5,11 +5,11 @@
 // has used its writer ends by loading the page's data again.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import { count, plural } from '../format';
-
+import { QueryError } from '../reql/connection';
 import { Unreachable } from '../reql/http';
 import type { JobDocument } from '../reql/rows';
 import { type Raw, type Term, system } from '../reql/terms';
-import { type JobRequest, follow, newId, noteCancelled, show } from './jobs';
+import { type JobRequest, follow, newId, noteCancelled, pause, show } from './jobs';
 import { invalidate } from './query';
 import { isUncertain, runQuery } from './session';
 import { notify, notifyError } from './toasts';
@@ -17,6 +17,8 @@ import { notify, notifyError } from './toasts';
 /** How long a control stays busy at least, so that the second click of a double click cannot start it again. */
 const HOLD_MS = 350;
 const DOUBLE_CLICK_MS = 1000;
+const REPEAT_FOR_MS = 20_000,
+  REPEAT_PAUSE_MS = 1000;
 
 /** A write was refused for a row. */
 export class WriteRejected extends Error {}
@@ -37,12 +39,32 @@ interface WriteOptions {
   /** The message in place of that for a duplicate key. */
   ifTaken?: string;
   runOptions?: Record<string, Raw>;
-  /** The write ends this server, so that a lost connection is no reason to repeat it. */
-  isLast?: boolean;
+  /** False sends it once, without a key. That is for what keys do not cover, such as branches, and for secrets, since
+   *  the log keeps a key with its result and a hash of its query. */
+  repeats?: boolean;
 }
 
-const sendOnce = <T>(term: Term, { runOptions }: WriteOptions): Promise<T> =>
-  runQuery<T>(term, runOptions, { isPatient: true });
+/** Sends a write under an idempotency key, and repeats it after a lost connection or a failover. Throws Unreachable if
+ *  it stays unknown whether it was applied. */
+async function sendWrite<T>(term: Term, { runOptions, repeats = true }: WriteOptions): Promise<T> {
+  const send = (key = {}): Promise<T> => runQuery<T>(term, { ...runOptions, ...key }, { isPatient: true });
+  if (!repeats) return send();
+  const key = { idempotency_key: `console ${newId()}` },
+    endMs = performance.now() + REPEAT_FOR_MS;
+  let lost: unknown; // the failure of an attempt that may have been applied
+  for (; ; await pause(REPEAT_PAUSE_MS)) {
+    try {
+      return await send(key);
+    } catch (failure) {
+      const outcome = failure instanceof QueryError ? failure.outcome : undefined;
+      // A proxy of RethinkDB has no keys, and neither has a cluster during an upgrade.
+      if (outcome?.code === 'keys_unavailable') return send();
+      if (!(failure instanceof Unreachable || outcome?.retryable)) throw failure;
+      if (isUncertain(failure)) lost = failure;
+      if (performance.now() > endMs) throw lost ?? failure;
+    }
+  }
+}
 
 export const isDuplicateKey = (message: string): boolean => message.startsWith('Duplicate primary key');
 
@@ -52,7 +74,7 @@ class Writer {
   /** Throws WriteRejected if it fails for a row. */
   async write<T>(term: Term, options: WriteOptions = {}): Promise<T> {
     this.isUsed = true;
-    const result = await sendOnce<T & WriteResult>(term, options).catch((cause: Error) => {
+    const result = await sendWrite<T & WriteResult>(term, options).catch((cause: Error) => {
       if (!(cause instanceof Unreachable)) throw cause;
       throw new Unreachable(
         'The server did not respond, so this may or may not have happened. Check before you repeat it.',

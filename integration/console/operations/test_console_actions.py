@@ -303,3 +303,22 @@ def test_second_click_does_not_reach_a_button_in_its_new_role(page):
         return browser.js("return window.clickCount") == 2 and before
 
     assert wait_until(click_twice) != browser.text("#main header button")
+
+
+def test_write_is_repeated_after_a_lost_response_and_applied_once(conn, people, page):
+    browser = page("data/test/people")
+    browser.js(
+        """const send = fetch;
+        window.attempts = 0;
+        window.fetch = async (url, init) => {
+          const response = await send(url, init);
+          const isWrite = init?.body instanceof Uint8Array && new TextDecoder().decode(init.body).includes('"ann"');
+          if (isWrite && ++window.attempts < 3) throw new TypeError('Failed to fetch');
+          return response;
+        }"""
+    )
+    browser.click("text=Document")
+    browser.fill(".dialog textarea", '{"who": "ann"}')
+    browser.click(SUBMIT)
+    browser.until_gone(".dialog")
+    assert (browser.js("return attempts"), list(people["who"].run(conn))) == (3, ["ann"])

@@ -24,7 +24,16 @@ import { hoistVariables, runBlock } from './statements';
 type Call = js.CallExpression | js.OptionalCallExpression;
 type FunctionNode = js.FunctionDeclaration | js.FunctionExpression | js.ArrowFunctionExpression;
 
-const RUN_OPTIONS = ['array_limit', 'at', 'atomic', 'durability', 'query_label', 'read_mode', 'tags'];
+const RUN_OPTIONS = [
+  'array_limit',
+  'at',
+  'atomic',
+  'durability',
+  'idempotency_key',
+  'query_label',
+  'read_mode',
+  'tags',
+];
 /** The `conn` of a script. */
 export const CONNECTION = Object.freeze({ close: () => undefined });
 
