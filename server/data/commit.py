@@ -19,6 +19,7 @@ Runs on the reactor thread.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from copy import copy
 from dataclasses import KW_ONLY, dataclass
 from typing import Protocol
 
@@ -26,7 +27,7 @@ from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Effect, with_rows, writte
 from rewinddb.model.effect_types import DeleteRow, PutRows, RowEffect
 from rewinddb.model.erasure import keys_erased_since
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.origin import WritingQuery
+from rewinddb.model.origin import ClientQuery, WritingQuery
 from rewinddb.reql.context.commit import TABLE_DROPPED, JobEffects, RowBatch, Subscribe, TableDropped, WriteDeclined
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_check import Refusals, RowCheck
@@ -140,9 +141,13 @@ class CommitGate:
             raise WriteDeclined
         self._open = None
         effect = (DELETE_ROW, table_id, key) if new is None else (PUT_ROW, table_id, key, new)
-        # `get(key).delete()` as a whole query is never destructive, and need not be counted. Inside a `for_each`, the
-        # same write may be one of a million.
+        # `get(key).delete()` as a whole query matters only as a part of a loop, which is counted more cheaply.
         if is_last:
+            if old is None:
+                self.destructive.loops.count_insert(query, table_id, key)
+            elif self.destructive.count_last_row(query, table_id, key, new):
+                own = query if isinstance(query, ClientQuery) else copy(query)  # others share it, and it gets a place
+                return self._submit_recorded([effect], durability, own, 0, is_last=True)
             return self.submit([effect], durability, query, 1 if old is None else 0, is_last)
         if applied := self._submit_counted([effect], durability, query, 1 if old is None else 0, is_last=False):
             self.fibers.wait_for(applied)
@@ -176,9 +181,14 @@ class CommitGate:
     ) -> Subscribe | None:
         """Proposes rows of a query that may write many. Like the log, it takes the first `new` ones for inserts."""
         # Counting needs the table's size before the write, and recording needs the query's ID, which is its log index.
-        # A hard write of one row shares its entry, and the log returns its place only to a query that may write more.
         if not self.destructive.count_rows(query, effects, new):
             return self.submit(effects, durability, query, new, is_last)
+        return self._submit_recorded(effects, durability, query, new, is_last=is_last)
+
+    def _submit_recorded(
+        self, effects: list[Effect], durability: str, query: WritingQuery | None, new: int, *, is_last: bool
+    ) -> Subscribe | None:
+        # A hard write of one row shares its entry, and the log returns its place only to a query that may write more.
         applied = self.submit(effects, durability, query, new, is_last and durability != "hard")
         self.destructive.record(query, is_last=is_last)
         return applied

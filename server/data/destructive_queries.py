@@ -1,7 +1,8 @@
 """Recognizes the queries of clients that drop a table, or delete or change much of one.
 
-The leader counts rows as it proposes them, by runs of queries (`write_runs`). A finding is proposed directly after the
-write that makes it true, so a later leader has it too. `server/alerts/accidents` decides which findings are reported.
+The leader counts rows as it proposes them, by runs of batches (`write_runs`) and loops of small queries
+(`write_loops`). A finding is proposed directly after the write that makes it true, or for a loop within a second, so a
+later leader has it too. `server/alerts/accidents` decides which findings are reported.
 
 A finding below the thresholds of reports is *quiet*. Nobody is notified, but its history is protected like any other.
 """
@@ -23,6 +24,7 @@ from rewinddb.model.origin import ClientQuery, QueryId, WritingQuery
 from rewinddb.model.provenance import record_of
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.protected_history import PROTECTIONS, RunningWrites
+from rewinddb.server.data.write_loops import WriteLoop, WriteLoops
 from rewinddb.server.data.write_news import LOOP_QUERIES, WriteNews
 from rewinddb.server.data.write_runs import MAX_PAUSE_MS, MIN_QUERY_ROWS, PAUSE_MS, Counts, Tally, WriteRun
 
@@ -37,6 +39,7 @@ QUIET: Final = "quiet "  # begins the shape of a quiet finding, so that small wo
 MAX_RUNS: Final = 1000
 MAX_STATEMENTS: Final = 10_000
 MAX_TOTAL_KEYS: Final = 400_000  # of all runs
+CYCLES: Final = 2  # further passes over its rows, after which a loop counts as steady traffic
 RECORD_GROWTH: Final = 1.25  # a finding is recorded again when its rows have grown by this factor
 
 _VARYING: Final = re.compile(r"\b[0-9a-f]{6}(?=: )|\d+")  # the random label of an import, and any number
@@ -154,6 +157,8 @@ class DestructiveQueries:
         self.on_protected: Callable[[list[Effect]], None] = lambda effects: None
         self.running = RunningWrites()
         self.news = WriteNews[Statement](lambda statement: self._uses.get(statement, (0, 0))[0])
+        self.loops = WriteLoops(rows, now_ms)
+        self.loops.on_removed = self._release_loop
         self._rows = rows
         self._now_ms = now_ms
         self.newest_index = newest_index
@@ -183,19 +188,30 @@ class DestructiveQueries:
                 if keys + len(counts.keys) > MAX_TOTAL_KEYS:
                     counts.keys.clear()
                 keys += len(counts.keys)
+        self._tick_loops()
         kept = {*self._inherited_runs(), *(run.key for run in self._all_runs())}
+        kept.update(self._loop_finding(loop).key for loop in self.loops if loop.stored_rows)
         return [OPEN_RUNS.delete(key) for key in self._rows.catalog.documents(OPEN_RUNS.name) if key not in kept]
 
     def active_keys(self) -> set[str]:
         """Returns the `DestructiveQuery.key` of each run that has just written, and may thus go on."""
         now_ms = self._now_ms()
-        return {run.key for run in self._all_runs() if run.is_active(now_ms)}
+        loops = (loop for loop in self.loops if loop.found_rows and loop.is_open(now_ms) and not loop.is_cyclic)
+        keys = {self._loop_finding(loop).key for loop in loops}
+        return keys | {run.key for run in self._all_runs() if run.is_active(now_ms)}
 
     def forget(self) -> None:
         """Call while this member does not lead."""
         self._runs, self._uses, self._unplaced, self._inherited = {}, {}, [], None
         self._followed_ms = self._now_ms()
         self.running.forget()
+        self.loops.clear()
+
+    def count_last_row(self, query: WritingQuery, table_id: int, key: bytes, row: bytes | None) -> bool:
+        """Counts a change or deletion that ends its query. Returns whether `record` must follow its proposal."""
+        if is_due := self.loops.count_write(query, table_id, key, row):
+            self._counted_index = self.newest_index()
+        return is_due
 
     def count_rows(self, query: WritingQuery | None, effects: Sequence[RawEffect], new: int) -> bool:
         """Counts effects, of which the first `new` are inserts. Returns whether `record` must follow their proposal."""
@@ -224,13 +240,20 @@ class DestructiveQueries:
                 self.news.note(statement, now_ms)
             matters |= statement in self._runs or tally.run is not None or _may_begin_run(tally, query.text)
             matters |= tally.counts.written_bytes >= PROTECTED_BYTES
+            matters |= self._count_in_loop(
+                query, table_id, counts, tally, effects[:new] if counts.inserted else effects[new:]
+            )
         if matters:
             self._counted_index = self.newest_index()
         return matters
 
     def record(self, query: WritingQuery | None, *, is_last: bool) -> None:
         """Adds the counted rows to their runs once they have been proposed, and makes findings of destructive runs."""
-        assert isinstance(query, ClientQuery)
+        assert query is not None
+        while self.loops.due:
+            self._record_loop(self.loops.due.pop(), query)
+        if not isinstance(query, ClientQuery):
+            return
         if self._unplaced:
             self._record_placed()
         if query.entry:
@@ -418,6 +441,142 @@ class DestructiveQueries:
             self.on_found([found])
         elif has_written or FINDINGS.get(catalog, run.key):  # a new doubt alone is no reason for another report
             self._unrecorded[run.key] = found
+
+    def _count_in_loop(
+        self, query: ClientQuery, table_id: int, counts: Counts, tally: Tally, effects: Sequence[RawEffect]
+    ) -> bool:
+        """Passes on the rows of a query that is small so far. `effects` has those of `counts`."""
+        if counts.inserted + tally.counts.rows >= MIN_QUERY_ROWS:
+            self.loops.inserts[table_id] += counts.inserted
+            return False
+        is_due, is_first = False, counts.rows == tally.counts.rows
+        for _, written_id, key, *row in effects:
+            if written_id == table_id and counts.inserted:
+                self.loops.count_insert(query, table_id, key)
+            elif written_id == table_id:
+                is_due |= self.loops.count_write(query, table_id, key, row[0] if row else None, is_first)
+                is_first = False
+        return is_due
+
+    def _record_loop(self, loop: WriteLoop, query: WritingQuery) -> None:
+        if loop.first_query is None:
+            if loop.shape[:2] != (query.client[0], query.text):  # its own write was refused
+                return
+            loop.first_query = query
+            if not query.entry and (newest := self.newest_index()) != self._counted_index:
+                loop.founder = QueryId(newest)
+            self._resume_loop(loop)
+        self._judge_loop(loop)
+
+    def _resume_loop(self, loop: WriteLoop) -> None:
+        user, text, table_id = loop.shape
+        for found in self._inherited_runs().values():
+            if (found.user, found.text, QueryId.parse(found.selection).tables) == (user, text, (table_id,)):
+                del self._inherited_runs()[found.key]
+                loop.founder, loop.is_resumed = QueryId.parse(found.query), True
+                loop.total_rows, loop.time_ms, loop.stored_rows = found.total_rows, found.time_ms, found.rows
+                loop.queries, loop.writes = loop.queries + found.queries, loop.writes + found.rows
+                loop.deleted += 0 if "changed" in found.action else found.rows
+                loop.addresses = {found.address: None} | loop.addresses
+                return
+
+    def _tick_loops(self) -> None:
+        now_ms, tables = self._now_ms(), self._rows.catalog.tables
+        for loop in self.loops:
+            if loop.shape[2] not in tables:
+                self.loops.remove(loop)
+                continue
+            self._judge_loop(loop, is_tick=True)
+            if not loop.is_open(now_ms):
+                if not loop.found_rows and self._is_large_loop(loop):
+                    self.on_found([_quiet(self._loop_finding(loop))])
+                self.loops.remove(loop)
+        self.loops.tick(tables.keys())
+
+    def _judge_loop(self, loop: WriteLoop, *, is_tick: bool = False) -> None:
+        """Protects a loop that has written much, and makes a finding of one that has covered much of its table."""
+        if loop.founder is None and loop.first_query is not None and loop.first_query.entry:
+            loop.founder = QueryId(loop.first_query.entry, loop.first_query.position)
+        has_written = loop.note_progress(self._now_ms())
+        if loop.founder is None or loop.is_cyclic or not (has_written or is_tick):
+            return
+        if not loop.found_rows and self.loops.is_steady(loop):
+            self.loops.remove(loop, is_steady=True)
+            return
+        if loop.found_rows and loop.repeats > CYCLES * len(loop.keys):
+            loop.is_cyclic = True
+            self._release_loop(loop)
+            self.on_found([replace(self._loop_finding(loop), is_steady=True)])
+            return
+        if self._is_covered(loop):
+            return
+        if has_written and (loop.rows >= MIN_ROWS or (loop.written_bytes >= PROTECTED_BYTES and loop.rows > 1)):
+            self._protect(loop.founder.entry, has_ended=loop.is_trickle(MIN_SHARE))
+        loss = loop.rows - self.loops.inserted_during(loop)
+        is_destructive = loop.found_rows or _is_much(loss, loop.total_rows) or self._has_emptied(loop)
+        if is_destructive and loop.rows > loop.found_rows * (1 if is_tick else RECORD_GROWTH):
+            loop.found_rows = loop.rows
+            self.news.note(_statement(*loop.shape), self._now_ms())
+            self.on_found([self._loop_finding(loop)])
+        if (
+            is_tick
+            and loop.rows >= max(MIN_STORED_ROWS, RECORD_GROWTH * loop.stored_rows)
+            and self._is_large_loop(loop)
+        ):
+            loop.stored_rows, found = loop.rows, self._loop_finding(loop)
+            self.on_protected([OPEN_RUNS.put(self._rows.catalog, found.key, found)])
+
+    def _release_loop(self, loop: WriteLoop) -> None:
+        if loop.founder is not None and not self._is_covered(loop):
+            self.running.ended(loop.founder.entry)
+
+    def _is_covered(self, loop: WriteLoop) -> bool:
+        """Whether a run counts the same queries, such as those that write a batch row by row."""
+        run = self._runs.get(_statement(*loop.shape), {}).get(loop.shape[1])
+        return run is not None and (run.counts.rows >= loop.rows or run.founder == loop.founder)
+
+    def _has_emptied(self, loop: WriteLoop) -> bool:
+        table = self._rows.catalog.tables.get(table_id := loop.shape[2])
+        if table is None or loop.deleted < max(loop.total_rows, MIN_QUERY_ROWS) or self.loops.is_refilled(table_id):
+            return False
+        return self._is_worth_reporting(table, loop.total_rows)
+
+    def _is_large_loop(self, loop: WriteLoop) -> bool:
+        """Like `_is_large`. A few single writes are not, even if they are large or most of their table."""
+        if loop.founder is None or loop.is_trickle(MIN_SHARE) or self._is_covered(loop) or self.loops.is_steady(loop):
+            return False
+        is_share = loop.rows >= max(MIN_QUERY_ROWS if loop.deleted else MIN_QUIET_ROWS, MIN_SHARE * loop.total_rows)
+        return is_share or loop.rows >= MIN_ROWS or (loop.written_bytes >= PROTECTED_BYTES and loop.rows > 1)
+
+    def _loop_finding(self, loop: WriteLoop) -> DestructiveQuery:
+        assert loop.founder is not None
+        (user, text, table_id), catalog = loop.shape, self._rows.catalog
+        loop.name = loop.name or catalog.name_of(catalog.tables[table_id])
+        has_all_addresses = len(loop.addresses) > 1 or loop.is_resumed
+        # The newest write may still wait for its entry.
+        selection = QueryId(
+            *loop.founder[:2], self.newest_index() + 1, (table_id,), has_all_addresses=has_all_addresses
+        )
+        counts = ("deleted", loop.deleted), ("changed", loop.writes - loop.deleted)
+        return DestructiveQuery(
+            query=str(loop.founder),
+            shape=_shape(user, text, loop.name),
+            user=user,
+            address=next(iter(loop.addresses)),
+            time_ms=loop.time_ms,
+            name=loop.name,
+            total_rows=loop.total_rows,
+            rows=min(loop.rows, loop.total_rows + self.loops.inserted_during(loop)),
+            action=" or ".join(word for word, rows in counts if rows),
+            is_final=not loop.is_resumed,
+            selection=str(selection),
+            queries=loop.queries,
+            addresses=len(loop.addresses),
+            text=text,
+            is_emptied=loop.deleted >= loop.total_rows,
+            may_include_correct=has_all_addresses or loop.follows_traffic or loop.repeats > 0,
+            may_miss_wrong=loop.follows_traffic or _statement(*loop.shape) in self._runs,
+        )
 
     def _protect(self, first_index: int, *, has_ended: bool) -> None:
         if has_ended:

@@ -1,8 +1,8 @@
 """Adds up the queries of one user, text and table that follow each other closely.
 
 A script that empties a table with `limit(1000).delete()` is one accident, although none of its queries is large. A
-*batch* is a query of at least MIN_QUERY_ROWS rows. Only a batch begins or prolongs a run, so ordinary traffic adds up
-to nothing. A connection that has sent a batch belongs to the script, and so do its smaller queries.
+*batch* is a query of at least MIN_QUERY_ROWS rows. Only a batch begins or prolongs a run, and `write_loops` adds up the
+others. A connection that has sent a batch belongs to the script, and so do its smaller queries.
 
 Invariant: a run counts the queries that its IDs select, whoever sent them. A range selects by text and address:
 

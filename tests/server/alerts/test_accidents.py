@@ -291,6 +291,58 @@ def test_run_protects_the_history_from_its_first_query(small):
     assert (event["tables"], event["rows"]) == (["test.t"], 30)
 
 
+LOOPS = {
+    "update": lambda key: TABLE.get(key).update({"card": "wrong"}),
+    "soft": lambda key: TABLE.get(key).replace({"id": key}, durability="soft"),
+    "delete": lambda key: TABLE.get(key).delete(),
+    "upsert": lambda key: TABLE.insert({"id": key}, conflict="replace"),
+    "pairs": lambda key: TABLE.between(key, key + 2 * (key % 2 == 0)).update({"card": "wrong"}),
+}
+
+
+@pytest.mark.parametrize(("kind", "failover_at"), [*((kind, None) for kind in LOOPS), ("update", 14), ("delete", 30)])
+def test_loop_of_small_queries_is_one_accident(small, kind, failover_at):
+    small.fill("t", 80)
+    model, first_index = small.rows(TABLE), small.members.leader.log.applied_index + 1
+    for key in range(40):
+        small.ask(LOOPS[kind](key))
+        small.members.leader.pass_time(int(key % 4 == 3))
+        if key == failover_at:
+            small.members.let_lead("beta")
+    small.members.leader.pass_time(10)
+    *ongoing, report = small.reports()
+    assert all(accidents.GOES_ON in one for one in ongoing)
+    assert failover_at or ("40 of the 80 rows" in report and "may" not in report)
+    assert min(destructive_queries.protected_entries(small.members.leader.machine.catalog, 0)) == first_index
+    small.repair([report])
+    assert small.rows(TABLE) == model
+
+
+@pytest.mark.parametrize("traffic", ["random", "pipeline", "queue", "poller"])
+def test_routine_single_writes_are_no_accident(site, traffic):
+    site.fill("t", 1200)
+    rng = random.Random(1)
+    for n in range(4000 if traffic == "poller" else 2000):
+        if traffic in ("pipeline", "queue"):
+            site.ask(TABLE.insert({"id": 1200 + n}))
+        row = TABLE.get(rng.randrange(1200) if traffic == "random" else n % 1200 if traffic == "poller" else n)
+        site.ask(row.delete() if traffic == "queue" else row.update({"seen": n}))
+        site.members.leader.pass_time(int(n % 300 == 299))
+    site.members.leader.pass_time(10)
+    assert site.reports() == []
+    assert traffic == "poller" or not destructive_queries.protected_entries(site.members.leader.machine.catalog, 0)
+
+
+def test_loop_below_the_thresholds_of_a_report_is_protected(site):
+    site.fill("t", 200)
+    first_index = site.members.leader.log.applied_index + 1
+    for key in range(120):
+        site.ask(LOOPS["update"](key))
+    site.members.leader.pass_time(10)
+    assert site.reports() == []
+    assert destructive_queries.protected_entries(site.members.leader.machine.catalog, 0) == {first_index}
+
+
 def test_hourly_job_is_reported_twice(small):
     counts = []
     for _ in range(4):
