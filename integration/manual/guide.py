@@ -1,7 +1,8 @@
 """Runs the examples of a page of the manual on real servers, in a temporary directory.
 
-The examples are written for the reader's machines, so paths and addresses are replaced. An example is refused if it
-still names a host or a default port, or starts a program that could change this machine.
+The examples are written for the reader's machines, so paths and addresses are replaced, but never a flag. An example
+is refused if it still names a host or a default port, or starts a program that could change this machine. A page that
+listens on all addresses or on the default ports runs in a network namespace of its own (`needs_own_network`).
 """
 
 import ast
@@ -28,7 +29,33 @@ PROGRAMS = {"rewinddb", "cat", "chmod", "cp", "echo", "jq", "ls", "mkdir", "mv",
 ADDRESS = re.compile(r"\b(?!file:|s3:)\w+://\S*|\b2[89]01\d\b|\bhost=|--(?:advertise|peers) +[^ -]")
 COMMENT = re.compile(r"\s# .*")
 PLAIN_COMMAND = re.compile(r"""rewinddb (?:[\w ,./:=@+-]|'[^']*'|"[^"$`\\]*")*(?: # .*)?""")  # needs no shell
+FLAG = re.compile(r"(?<!\S)(?:--bind all|--?[a-zA-Z][\w-]*)")
+ON_THE_NETWORK = re.compile(r"--bind all|--check-config")
 COMMAND_IN_TABLE = re.compile(r"^\| [^|]+ \| `(rewinddb [^`]+)` \|$", re.MULTILINE)
+
+
+def needs_own_network(blocks):
+    return any(not isinstance(block, Step) and block.is_run and ON_THE_NETWORK.search(block.code) for block in blocks)
+
+
+def has_own_network():
+    """Whether this process is in a namespace that has no way out."""
+    return sys.platform == "linux" and not Path("/proc/net/route").read_text().splitlines()[1:]
+
+
+def run_in_own_network(test_id, directory):
+    """Runs a test again, in a new network namespace."""
+    script = 'ip link set lo up && exec "$@"'
+    test = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--basetemp", str(directory), test_id]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_XDIST")}
+    command = ["unshare", "-rn", "sh", "-c", script, "-", *test]
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0 and "1 passed" in done.stdout, done.stdout + done.stderr
+
+
+def flags_of(command):
+    """Leaves out those of the reader's own program, after `--`."""
+    return FLAG.findall(COMMENT.sub("", command).partition(" -- ")[0])
 
 
 class Machine:
@@ -85,8 +112,9 @@ class Guide:
         """Each page starts with a new Python session. All of its outputs that differ are reported together."""
         self.page, self._differences = page, []
         self._replacements = {f"/{name}/": f"{self.directory}/{name}/" for name in ("etc", "opt", "srv", "tmp", "var")}
-        self._replacements |= {"--bind all": "--bind 127.0.0.1", "0.0.0.0": "127.0.0.1"}
-        self._replacements |= {"port=28015": f"port={self.main.port}"}
+        self._replacements |= {"0.0.0.0": "127.0.0.1", "port=28015": f"port={self.main.port}"}
+        if self._manual != ROOT:  # the test steps of 0.11.0 remove the password that `--bind all` requires
+            self._replacements["--bind all"] = "--bind 127.0.0.1"
         self.names = {"r": r, "conn": r.connect(), "guide": self, "Path": Path, "wait_until": wait_until}
         for block in blocks:
             try:
@@ -153,7 +181,9 @@ class Guide:
 
     def sh(self, command, machine=""):
         """Runs one command and returns its output. `rewinddb serve` replaces the machine's server."""
-        command = self._localize(command)
+        printed, command = command, self._localize(command)
+        assert flags_of(command) == flags_of(printed) or self._manual != ROOT, f"a flag of `{printed}` is replaced"
+        assert "--bind all" not in command or has_own_network(), "`--bind all` needs a network namespace"
         words = shlex.split(command.replace("\\\n", ""), comments=True)
         if words[:2] == ["rewinddb", "serve"] and "--check-config" not in words:
             self.output = self.machine(machine).serve(*words[2:]).server.output

@@ -10,7 +10,7 @@ import pytest
 
 from integration import DEADLINE_S, ROOT
 from integration.kit.server_watch import expect_exit
-from integration.manual.guide import Guide
+from integration.manual.guide import Guide, has_own_network, needs_own_network, run_in_own_network
 from tests.manual.code_blocks import parse, read_blocks
 from tests.manual.pages import written_pages
 from tests.manual.steps import read_with_steps, steps_file
@@ -27,11 +27,15 @@ def has_own_servers(page):
 
 def case_of(page):
     needs = ["jq"] * any(block.is_run and re.search(r"\bjq ", block.code) is not None for block in read_blocks(page))
+    needs += ["networks"] * needs_own_network(read_blocks(page))
     return pytest.param(page, id=page.removeprefix("docs/").removesuffix(".md"), marks=pytest.mark.needs(*needs))
 
 
 @pytest.mark.parametrize("page", [case_of(page) for page in PAGES])
 def test_examples(page, tmp_path, monkeypatch, request):
+    if needs_own_network(read_blocks(page)) and not has_own_network():
+        run_in_own_network(request.node.nodeid, tmp_path / "inner")
+        return
     expect_exit("This server was removed from its cluster")
     Guide(tmp_path, monkeypatch, request.addfinalizer).run(page, read_with_steps(page))
 
@@ -41,7 +45,7 @@ def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
     """No page takes a name that an earlier one has used. Outputs differ here, as they include earlier data."""
     navigation = re.findall(r": (\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"), re.MULTILINE)
     pages = sorted(PAGES, key=navigation.index)
-    pages = [page for page in pages if not has_own_servers(page)]
+    pages = [page for page in pages if not has_own_servers(page) and not needs_own_network(read_blocks(page))]
     pages.remove("docs/backup.md")
     pages.insert(pages.index("docs/point-in-time-recovery.md"), "docs/backup.md")  # which sends the reader there
     guide = Guide(tmp_path, monkeypatch, request.addfinalizer, checks_outputs=False)
@@ -50,7 +54,8 @@ def test_pages_can_be_followed_on_one_server(tmp_path, monkeypatch, request):
 
 
 def test_wrong_examples_fail(tmp_path, monkeypatch, request):
-    run = partial(Guide(tmp_path, monkeypatch, request.addfinalizer).run, "README.md")
+    guide = Guide(tmp_path, monkeypatch, request.addfinalizer)
+    run = partial(guide.run, "README.md")
     run(parse("```python\nr.table_create('t').run(conn)\n```"))
     for language, code, message in [
         ("sh", "rewinddb undrop test.missing", "test.missing"),
@@ -66,6 +71,9 @@ def test_wrong_examples_fail(tmp_path, monkeypatch, request):
     for example in ("```console\n$ echo 1 row\n2 rows\n```", "```python\nprint(1)\n```\n```text\n2\n```"):
         with pytest.raises(AssertionError, match="The output is"):
             run(parse(example))
+    guide.replace("--purge", "--purge --yes")
+    with pytest.raises(AssertionError, match="is replaced"):
+        guide.sh("rewinddb erase test.t 1 --purge")
 
 
 def test_demo():

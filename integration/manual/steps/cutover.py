@@ -19,4 +19,8 @@ conn = r.connect()
 
 # %% Cutover and rollback: after block 2
 guide.wait_until_succeeds("rewinddb replicate --status")
-guide.replace("--finish", "--finish --yes")  # `admin` has no password in this test
+
+# %% Cutover and rollback: after block 3
+# The page says in its text that each user now gets a password.
+r.db("rethinkdb").table("users").get("admin").update({"password": "new"}).run(r.connect())
+guide.main.environment["RETHINKDB_PASSWORD"] = "new"

@@ -8,7 +8,6 @@ Recording("cluster", Path("cluster"))
 
 # %% Swap a single server: after block 1
 assert Path("rethinkdb_data/rewinddb/identity.json").exists()
-guide.replace("--data-dir empty", "")
 
 # %% Restore data directories: after block 1
 assert r.table("sharded").count().run(r.connect()) == 45
@@ -21,7 +20,8 @@ r.db("shop").table_create("users").run(there)
 r.db("shop").table("users").insert({"id": 1}).run(there)
 guide.replace("localhost:28015", source.address)
 guide.replace("localhost:28016", guide.main.address)
-guide.replace("--driver-port 28016 --cluster-port 29016 --http-port 8081", "")
+for shown, port in (("28016", guide.main.port), ("29016", guide.main.cluster_port), ("8081", 0)):
+    guide.replace(f"-port {shown}", f"-port {port}")
 
 # %% Pipe a dump: after block 1
 assert r.db("shop").table("users").count().run(r.connect()) == 1

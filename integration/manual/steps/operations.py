@@ -4,7 +4,6 @@
 from integration import ROOT
 
 Path("conf").symlink_to(ROOT / "conf")
-guide.replace("--check-config", "--check-config --driver-port 0 --cluster-port 0 --http-port 0")
 
 # %% Move to another machine: start
 from integration.kit.vaults import restored_server
