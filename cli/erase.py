@@ -9,7 +9,7 @@ import click
 from rewinddb.cli.admin_client import Row, connect_command
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options, table_argument, where_option
-from rewinddb.cli.output import EXIT_CODES, format_left_rows, format_table, print_message
+from rewinddb.cli.output import EXIT_CODES, format_left_rows, format_table, print_message, warnings_of
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
@@ -59,14 +59,15 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
         selection = RepairSelection.from_arguments(keys=resolved.keys, where=flags["where"])
         request |= {**selection.as_fields(), "dropped": flags["dropped"], "purge": purge}
         if purge and not dry_run and not flags["yes"]:
-            _confirm(resolved.added_to(run(is_dry=True)), resolved.typed)
+            _confirm(resolved.added_to(run(is_dry=True)), resolved.typed, flags["where"])
         row = resolved.added_to(run(dry_run))
-        output.warn(*row["warnings"])
+        output.warn(*warnings_of(row, flags["where"]))
         output.done(list(format_erasure(row, resolved.typed)), row)
 
 
-def _confirm(preview: Row, keys: Sequence[str]) -> None:
-    print_message("\n".join([*preview["warnings"], *preview.get("incomplete", ()), *format_erasure(preview, keys)]))
+def _confirm(preview: Row, keys: Sequence[str], where: Sequence[str]) -> None:
+    warnings = warnings_of(preview, where)
+    print_message("\n".join([*warnings, *preview.get("incomplete", ()), *format_erasure(preview, keys)]))
     click.echo("Erase the rows and delete that history? [y/N] ", nl=False, err=True)
     answer = sys.stdin.readline()
     if not answer:

@@ -22,6 +22,7 @@ from rewinddb.cli.output import (
     RestoreProgressBar,
     parse_key,
     terminal_width,
+    warnings_of,
 )
 from rewinddb.cli.typed_keys import UnknownKey, resolve_keys
 from rewinddb.cli.vault_arguments import OpenedVault, VaultArguments, now_ms, parse_target_in_vault, vault_options
@@ -143,7 +144,9 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             )
             with output.progress_bar("comparing") as bar:
                 result = to_datum(diff_targets(request, ReportingPipe(RestoreProgressBar(bar))))
-        output.warn(*describe_uncovered(result.get("uncovered", ())))
+        output.warn(
+            *describe_uncovered(result.get("uncovered", ())), *warnings_of(result, map(str, selection.where or ()))
+        )
         code = EXIT_FAILED if result["older_tables"] else EXIT_OK
         output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 

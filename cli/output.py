@@ -13,6 +13,7 @@ from itertools import zip_longest
 from typing import Any, Final, NoReturn
 
 import click
+import msgspec
 
 from rewinddb.cli.click_classes import fields_to_options
 from rewinddb.cli.suggested_commands import complete_commands, login_hint
@@ -21,6 +22,7 @@ from rewinddb.dump.progress import ProgressBar
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.escaping import escape_indented, escape_line
 from rewinddb.model.formatting import format_size
+from rewinddb.model.row_conditions import SimilarValue, describe_similar, parse_conditions
 from rewinddb.operating_system.paths import naming_inaccessible_files
 
 EXIT_OK: Final = 0
@@ -203,9 +205,25 @@ def last_line(document: Mapping[str, Any]) -> list[str]:
     return ["restore successful"] * (document["state"] == "successful")
 
 
+def warnings_of(row: Mapping[str, Any], where: Iterable[str]) -> list[str]:
+    """Returns the warnings of a job or a search. Only the client has the values, so it adds the similar ones."""
+    warnings = row.get("warnings", [])
+    if not row.get("similar"):
+        return list(warnings)
+    similar, conditions = msgspec.convert(row["similar"], list[SimilarValue]), parse_conditions(where)
+    without_values = describe_similar(similar, conditions)
+    others = [warning for warning in warnings if warning not in without_values]
+    return [*others, *describe_similar(similar, conditions, shows_values=True)]
+
+
 def format_left_rows(row: Mapping[str, Any]) -> Iterator[str]:
     """Lists the rows that a job with `where` leaves alone."""
-    for field, why in (("moved", "moved between the value and another one"), ("refused", "refused by a constraint")):
+    reasons = {
+        "moved": "moved between the value and another one, or shared",
+        "refused": "refused by a constraint",
+        "overdue": "past their expiry",
+    }
+    for field, why in reasons.items():
         if listed := row.get(field):
             yield f"Left alone, because {why}:"
             for one in listed:

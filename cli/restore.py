@@ -43,6 +43,7 @@ from rewinddb.cli.output import (
     format_rate,
     last_line,
     outcome_fields,
+    warnings_of,
 )
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import (
@@ -213,7 +214,7 @@ def _restore_into_server(
             request = {**request, "keys": resolved.keys}
         row = resolved.added_to(client.run_job("restores", request, "restore", quiet=output.quiet))
     output.notice(*notices)
-    output.warn(*row.get("warnings", ()))
+    output.warn(*warnings_of(row, request.get("where", ())))
     if request["dry_run"]:
         previews = [line for effect in row["effects"] for line in _format_preview(effect, request.get("keys"))]
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]

@@ -17,7 +17,7 @@ from rewinddb.cli.local_times import (
     TARGET,
 )
 from rewinddb.cli.options import client_options, pop_connection_params, same_server, tag_option, where_option
-from rewinddb.cli.output import EXIT_CODES, Output, terminal_width
+from rewinddb.cli.output import EXIT_CODES, Output, terminal_width, warnings_of
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
@@ -134,7 +134,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
                 announcement=announcement,
             )
             exported = None if handle is None else _export_conflicts(client, request, row, handle)
-        output.warn(*row.get("warnings", ()))
+        output.warn(*warnings_of(row, flags["where"]))
         if announced and "equivalent_restore" not in row:
             output.warn(
                 f"{announced[0]['table']} was written during the preview. The restore would discard those writes."

@@ -47,6 +47,8 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
     if not queries:
         if row.get("unknown_origin"):
             yield "No write is known to match, so nothing was undone."
+        elif row.get("moved"):
+            yield from ("Nothing was undone.", *format_left_rows(row))
         else:
             yield "No matching writes were found, so there is nothing to undo."
         return

@@ -124,12 +124,14 @@ class ErasureList:
         self._last_indexes: dict[int, int] = {}  # by table ID
         self._whole_indexes: dict[int, int] = {}  # by table ID: the erasure that hides all its rows
         self._hashes: dict[int, set[int]] = {}  # by table ID, if all its erasures have recorded them
+        self._by_table: dict[int, list[Erasure]] = {}
         unhashed: set[int] = set()
         self.erasures = sorted(erasures, key=lambda erasure: erasure.log_index)
         for erasure in self.erasures:
             for table_id, _ in erasure.tables:
                 by_digest = self._indexes.setdefault(table_id, {}).setdefault(erasure.keys.secret, {})
                 by_digest.update(dict.fromkeys(erasure.keys.digests, erasure.log_index))
+                self._by_table.setdefault(table_id, []).append(erasure)
                 self._last_indexes[table_id] = erasure.log_index
                 if erasure.hides_all_of(table_id):
                     self._whole_indexes[table_id] = erasure.log_index
@@ -146,7 +148,7 @@ class ErasureList:
 
     def after(self, table_id: int, log_index: int) -> list[Erasure]:
         """Returns the erasures that may hide rows which a table had at `log_index`, oldest first."""
-        return [one for one in self.erasures if log_index < one.log_index and table_id in dict(one.tables)]
+        return [one for one in self._by_table.get(table_id, ()) if log_index < one.log_index]
 
     def hides(self, table_id: int, key: bytes, log_index: int) -> bool:
         """Whether the version that a row had at `log_index` is hidden."""

@@ -10,10 +10,11 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from rewinddb.model.documents import Document, replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId
-from rewinddb.model.row_conditions import Condition, parse_conditions
+from rewinddb.model.row_conditions import Condition, RowMatcher, SimilarValue, parse_conditions
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.tags import Tags, checked_tags
 
@@ -105,6 +106,56 @@ class RepairSelection:
             "tags": self.tags,
         }
         return {name: value for name, value in fields.items() if value}
+
+
+class SelectedTable(Document, frozen=True, kw_only=True, omit_defaults=True):
+    """A table of the past, the names by which conditions refer to it, and the table that a restore writes for it."""
+
+    table_id: int
+    names: tuple[str, ...] = ()
+    present_id: int = 0
+
+
+class ResolvedSelection(Document, frozen=True, kw_only=True):
+    """What the selectors of a job meant when it began. It is stored with the first write, and a job resumes from it.
+
+    Working it out again would select more: rows that the application has written since, or another table of a name.
+
+    Attributes:
+        first_index, last_index: the log entries whose writes the job reverts.
+        readings: for each condition, the position of its chosen reading, or None.
+    """
+
+    first_index: int
+    last_index: int
+    tables: list[SelectedTable]
+    readings: list[int | None] = []
+
+    @classmethod
+    def of(
+        cls, entries: range, tables: list[SelectedTable], given: Sequence[Condition], chosen: Sequence[Condition]
+    ) -> ResolvedSelection:
+        pairs = zip(given, chosen, strict=True)
+        readings = [old.readings.index(new.readings[0]) if new.readings else None for old, new in pairs]
+        return cls(first_index=entries.start, last_index=entries.stop - 1, tables=tables, readings=readings)
+
+    @property
+    def names(self) -> dict[int, tuple[str, ...]]:
+        return {one.table_id: one.names for one in self.tables}
+
+    def with_needed_names(self, given: Sequence[Condition]) -> ResolvedSelection:
+        """Drops the names that no condition has, since each of an undo's log entries repeats its document."""
+        named = {one.table for one in given}
+        tables = [one if named.intersection(one.names) else replace(one, names=()) for one in self.tables]
+        return replace(self, tables=tables)
+
+    def conditions(self, given: Sequence[Condition]) -> list[Condition]:
+        pairs = zip(given, self.readings, strict=True)
+        return [one.with_readings() if at is None else one.with_readings(one.readings[at]) for one, at in pairs]
+
+    def matchers(self, given: Sequence[Condition], similar: set[SimilarValue] | None = None) -> dict[int, RowMatcher]:
+        conditions = self.conditions(given)
+        return {one.table_id: RowMatcher(conditions, *one.names, similar=similar) for one in self.tables}
 
 
 def with_singular_forms(selectors: Collection[str]) -> list[str]:

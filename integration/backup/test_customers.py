@@ -122,7 +122,7 @@ def test_unknown_ambiguous_or_empty_condition_changes_nothing(conn, kind):
         **{"restores": {"to": target, "replace": True}, "undos": {"since": target}}.get(kind, {}),
     }
     for where, why in (
-        (["tenant=7", "tenant=9"], "No row"),
+        (["tenant=6", "tenant=9"], "No row"),
         ({"tenant": "7"}, "No row"),
         ("tenant=8", "ambiguous"),
         ("test.other:id=7", "not among"),
@@ -131,6 +131,95 @@ def test_unknown_ambiguous_or_empty_condition_changes_nothing(conn, kind):
     ):
         assert why in job(conn, kind, **request, where=where)[1]
     assert state(conn) == now
+
+
+def repair(kind, target):
+    return {
+        "restores": ("restore", "--to", target, "--replace", "--table", "test"),
+        "undos": ("undo", "--since", target),
+        "erasures": ("erase", "test"),
+    }[kind]
+
+
+@pytest.mark.parametrize("kind", ["restores", "undos", "erasures"])
+def test_arrays_similar_values_and_an_unknown_value(conn, command, kind):
+    r.table_create("tasks").run(conn)
+    owners = {"plain": "u1", "alone": ["u1"], "shared": ["u1", "u2"], "case": "U1", "object": {"id": "u1"}}
+    TASKS.insert([{"id": key, "owner": owner, "n": 0} for key, owner in owners.items()]).run(conn)
+    words = *repair(kind, moment(conn)), "--where", "owner=u1", "--where", "owner=u9"
+    TASKS.update({"n": 1}).run(conn)
+
+    for report in (command(*words, "--dry-run"), command(*words, expect=1)):
+        assert 'test.tasks "shared"' in report.stdout and "(number 2 of the request)" in report.stderr
+        assert '`owner`, "U1", differs' in report.stderr and "is an object that contains" in report.stderr
+    assert set(TASKS.filter({"n": 1})["id"].run(conn)) == {"shared", "case", "object"}
+    assert "U1" not in str(list(SYSTEM.table(kind).run(conn)))
+
+
+def test_undo_reports_only_the_queries_of_the_selected_rows(conn):
+    since = fill(conn)
+    TASKS.get("8-0").update({"n": 1}).run(conn, query_label="other")
+    TASKS.get("7-0").update({"tenant": 8}).run(conn, query_label="moved")
+    TASKS.get_all("7-1", "8-1").update({"n": 1}).run(conn, query_label="both")
+    TENANTS.get(8).update({"plan": "free"}).run(conn)
+    row = ended(conn, "undos", where="tenant=7", since=since)
+    assert [(one["text"][:4], one["rows"]) for one in row["taken_back"]] == [("both", 1)]
+    assert (row["changed"], row["moved_rows"], len(row["table_ids"])) == (1, 1, 1)
+
+
+@pytest.mark.parametrize("kind", ["restores", "undos"])
+def test_repair_of_a_customer_leaves_expiry_running(conn, command, kind):
+    r.table_create("tasks").run(conn)
+    TASKS.index_create("until").run(conn)
+    TASKS.index_wait().run(conn)
+    TASKS.insert([{"id": left, "tenant": 7, "until": r.now() + left} for left in (-1, 3600)]).run(conn)
+    words = *repair(kind, moment(conn)), "--where", "tenant=7"
+    TASKS.get(3600).delete().run(conn)
+    TASKS.config().update({"expiry": {"index": "until"}}).run(conn)
+    wait_until(lambda: TASKS.is_empty().run(conn), "the expiry")
+
+    assert "past their expiry:\n    test.tasks -1\n" in command(*words, expect=1).stdout
+    assert list(TASKS["id"].run(conn)) == [3600] and not TASKS.config()["expiry"]["paused"].run(conn)
+    TASKS.config().update({"expiry": {"paused": True}}).run(conn)
+    command(*words)
+    assert TASKS.count().run(conn) == 2
+
+
+def test_each_table_is_searched_from_its_own_grant(server, conn):
+    fill(conn)
+    SYSTEM.table("users").insert({"id": "app", "password": False}).run(conn)
+    TASKS.grant("app", {"read": True, "write": True}).run(conn)
+    with server.connect(user="app") as app:
+        since = moment(conn)
+        TASKS.get("7-0").update({"n": 1}).run(app)
+        for pin in ("secret", "known"):
+            TENANTS.get(7).update({"pin": pin}).run(conn)
+        TENANTS.grant("app", {"read": True, "write": True}).run(conn)
+        TENANTS.get(7).update({"plan": "free"}).run(app)
+
+        def writes(where):
+            return SYSTEM.table("writes").get([since, "latest", {"where": where}])["writes"]["tables"].run(app)
+
+        assert writes(["tenant=7", "pin=known"]) == [["test.tenants"], ["test.tasks"]]
+        for guess in ("pin=secret", "pin=SECRET", "pin=wrong"):
+            with pytest.raises(errors.ReqlOpFailedError, match="No row") as refusal:
+                writes(guess)
+            error = job(app, "undos", where=guess, since=since, user="app", dry_run=True)[1]
+            assert "No row" in error and "letter case" not in error + refusal.value.message
+
+
+def test_undo_of_a_tag_warns_of_the_readable_writes_of_other_users(server, conn):
+    since, tags = fill(conn), {"request": "9f31"}
+    SYSTEM.table("users").insert({"id": "web", "password": False}).run(conn)
+    TENANTS.get(7).update({"plan": "before the grant"}).run(conn, tags=tags)
+    for table in (TASKS, TENANTS):
+        table.grant("web", {"read": True, "write": True}).run(conn)
+    with server.connect(user="web") as web:
+        TASKS.get("7-0").update({"n": 1}).run(web, tags=tags)
+        TENANTS.get(8).update({"plan": "free"}).run(conn, tags=tags)
+        r.table("plans").insert({}).run(conn, tags=tags)
+        row = done(web, "undos", tags=tags, user="web", since=since)
+    assert (row["writes_before"]["rows"], row["writes_after"]["rows"], len(row["warnings"])) == (0, 1, 1)
 
 
 def test_unknown_or_ambiguous_key_does_not_stop_the_others(conn, command):
@@ -189,7 +278,10 @@ def test_erasure_covers_every_version_and_can_be_repeated_as_a_purge(conn, comma
     assert "test.plans" in report.stderr
     assert [state(conn, at=time) for time in times] == expected and state(conn) == expected[1]
     assert SYSTEM.table("restores").has_fields("where")["where"].coerce_to("array").run(conn) == [["tenant=(erased)"]]
-    command("erase", "test", *WHERE, "--purge", "--yes")
+    again = command("erase", "test", *WHERE, "--purge", "--yes")
+    assert "test.plans" not in again.stdout and "No condition covers test.plans" in again.stderr
+    again = command("erase", "test", *WHERE)
+    assert "test.plans" not in again.stdout and "No condition covers test.plans" in again.stderr
 
 
 def test_user_selects_only_among_the_rows_that_it_may_read(server, conn):
@@ -241,10 +333,13 @@ def test_large_restore_of_a_customer_resumes_after_a_failover(tmp_path):
         restore = SYSTEM.table("restores").get("one")
         SYSTEM.table("restores").insert({"id": "one", **request}).run(conn)
         wait_until(lambda: restore["rows"].run(conn), "the first batch")
+        TASKS.insert({"id": "7-later", "tenant": 7}).run(conn)
+        TASKS.get("7-1").update({"n": 0.5}).run(conn)  # the first batch has restored it
+        kept = {key: TASKS.get(key).run(conn) for key in ("7-later", "7-1")}
         cluster.leader().kill()
         row = wait_until(lambda: restore.do(lambda row: r.branch(row["finished"], row, None)).run(conn), "the restore")
-        assert (row["error"], row["rows"], state(conn)) == (None, 2000, of_seven(then, now))
-        done(conn, "undos", query=row["query"])
+        assert (row["error"], row["rows"], state(conn)) == (None, 2000, of_seven(then, now) | kept)
+        done(conn, "undos", query=row["query"], overwrite="n")
         assert TASKS.sum("n").run(conn) == 4000
         assert not done(conn, "restores", to=target, table="test.tasks", replace=True).get("rewritten")
 

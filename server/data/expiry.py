@@ -102,8 +102,8 @@ class RowExpiry:
         if query is None:
             self._note_timeless(table_id, expiry.index_id)
         options = table.options
-        low, high = TIME_KEY, after_prefix(TIME_KEY + double_key(self._now_ms() / 1000))
-        found = data.scan_index_chunk(expiry.index_id, low, high, self._batch_rows)[1]
+        now_ms = self._now_ms()
+        found = data.scan_index_chunk(expiry.index_id, *_due_keys(now_ms), self._batch_rows)[1]
         if not found:
             return
         keys = list(dict.fromkeys(found))
@@ -116,7 +116,7 @@ class RowExpiry:
         batch = data.writing(table_id, query)
         if data.catalog.tables.get(table_id) is not table or table.options is not options or data.is_altered(table_id):
             return
-        is_complete = self._delete_due(batch, table, expiry.index_id, keys, low, high)
+        is_complete = self._delete_due(batch, table, keys, now_ms)
         if batch.rows:
             batch.commit()
             self._last_error = ""
@@ -146,21 +146,31 @@ class RowExpiry:
             )
             yield Issue.warning("rows_never_expire", "", text, {"tables": names})
 
-    def _delete_due(
-        self, batch: RowBatch, table: Table, index_id: int, keys: list[bytes], low: bytes, high: bytes
-    ) -> bool:
-        """Deletes the rows that still have a time in [low, high). Returns whether all were examined."""
-        function = index_function(table, indexes_by_id(table)[index_id])
-        decode = function.decoder(function.fields)
+    def _delete_due(self, batch: RowBatch, table: Table, keys: list[bytes], now_ms: int) -> bool:
+        """Deletes the rows that are still due. Returns whether all were examined."""
+        is_overdue = overdue_test(table, now_ms)
         size, budget = 0, CpuBudget(BATCH_S, thread_time)
         for key in keys:
             if batch.rows and (size >= BATCH_BYTES or budget.is_spent(self._fibers.run_s())):
                 return False
             row = self._data.get_pending(table.table_id, key)
-            if row is not None and any(low <= time < high for time in function.keys_of(decode([row]))[0]):
+            if row is not None and is_overdue(row):
                 batch.put(key, row, None)
                 size += len(row)
         return True
+
+
+def overdue_test(table: Table, now_ms: int) -> Callable[[bytes], bool]:
+    """Returns a test of whether the table's expiry deletes a row at a time."""
+    if (expiry := constraints_of(table).expiry) is None or expiry.paused:
+        return lambda row: False
+    function = index_function(table, indexes_by_id(table)[expiry.index_id])
+    decode, (low, high) = function.decoder(function.fields), _due_keys(now_ms)
+    return lambda row: any(low <= time < high for time in function.keys_of(decode([row]))[0])
+
+
+def _due_keys(now_ms: int) -> tuple[bytes, bytes]:
+    return TIME_KEY, after_prefix(TIME_KEY + double_key(now_ms / 1000))
 
 
 def paused_issues(catalog: Catalog, identifier_format: str) -> Iterator[Issue]:

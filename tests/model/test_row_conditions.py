@@ -51,10 +51,36 @@ def test_empty_or_malformed_condition_is_refused(given):
         ("x.0=a", {"x": ["a"]}, "SELECTED"),
         ("t=[1,2] ", {"t": [1, 2]}, "SELECTED"),
         ("a.other:t=a", {"t": "a"}, "NOBODY"),
+        ("t=a", {"t": ["a", None, "a"]}, "SELECTED"),
+        ("t=a", {"t": ["b", "a"]}, "MOVED"),
+        ("t=a", {"t": ["b"]}, "OTHER"),
+        ("t=a", {"t": []}, "NOBODY"),
+        ("x.t=a", {"x": [{"t": "a"}, {}]}, "SELECTED"),
+        ("x.t=a", {"x": [{"t": "b"}, {"t": ["a"]}]}, "MOVED"),
     ],
 )
 def test_one_version(condition, row, ownership):
-    assert RowMatcher([Condition.parse(condition)], "a.b").ownership(d.dumps(row)) is Ownership[ownership]
+    matcher = RowMatcher([Condition.parse(condition)], "a.b")
+    assert matcher.ownership(d.dumps(row)) is Ownership[ownership]
+    assert bool(matcher.matches(d.dumps(row))) == (ownership in ("SELECTED", "MOVED"))
+
+
+@pytest.mark.parametrize(
+    ("condition", "value", "described", "is_covered"),
+    [
+        ("t=ärger@x", "ÄrGer@x", '"ÄrGer@x", differs from the given value in its letter case', True),
+        ("t=A", ["b", "a"], '"a", differs', True),
+        ('t="7"', 7, ", 7, differs from the given value in its type", False),
+        ("t=true ", "True", '"True", differs from the given value in its type', False),
+        ("t=a", {"id": "a"}, "is an object", False),
+        ("t=a", "ab", None, True),
+    ],
+)
+def test_similar_value_is_named_and_not_selected(condition, value, described, is_covered):
+    conditions, similar, row = [Condition.parse(condition)], set(), d.dumps({"t": value})
+    matcher = RowMatcher(conditions, "a.b", similar=similar)
+    assert (matcher.matches(row) or None, matcher.covers(row)) == (None, is_covered)
+    assert [described in one.describe(conditions, shows_value=True) for one in similar] == [True] * bool(described)
 
 
 def test_every_series_of_versions():

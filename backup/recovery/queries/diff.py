@@ -36,7 +36,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.phased_progress import PhasedProgress
-from rewinddb.model.row_conditions import Condition, RowMatcher
+from rewinddb.model.row_conditions import Condition, RowMatcher, SimilarValue
 from rewinddb.model.selection import TableName
 from rewinddb.reql.context.historical_permissions import latest_successor
 
@@ -98,6 +98,7 @@ class DiffReport(Struct, frozen=True, kw_only=True, rename={"first": "from", "se
     older_tables: int
     not_in_step: list[GapReport] | UnsetType = UNSET
     uncovered: list[str] | UnsetType = UNSET
+    similar: list[SimilarValue] | UnsetType = UNSET
     restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
 
 
@@ -175,6 +176,7 @@ class DiffResult:
         older_tables: number of changed tables that predate the local log and cannot be compared.
         not_in_step: replication gaps; see `gap_report`.
         uncovered: the tables whose rows have no field of the conditions.
+        similar: the values that nearly meet one.
     """
 
     first: LogWalk
@@ -183,6 +185,7 @@ class DiffResult:
     older_tables: int
     not_in_step: Sequence[GapReport]
     uncovered: Sequence[str] = ()
+    similar: Collection[SimilarValue] = ()
 
     def report(self) -> DiffReport:
         return DiffReport(
@@ -192,6 +195,7 @@ class DiffResult:
             older_tables=self.older_tables,
             not_in_step=list(self.not_in_step) or UNSET,
             uncovered=list(self.uncovered) or UNSET,
+            similar=sorted(self.similar) or UNSET,
         )
 
 
@@ -243,7 +247,7 @@ def compare(
     span, diffs = source.span(end.log_index), {pair.family: pair.diff for pair in changed}
     families = {pair.family: TableFamily.of(pair.family, pair.new, end.log_index) for pair in changed if pair.new}
     first_index, dropped = start.log_index + 1, diffs.keys() - families.keys()
-    matchers, uncovered = None, list[str]()
+    matchers, uncovered, similar = None, list[str](), set[SimilarValue]()
     if where:
         tables = {
             one: [str(name) for name in (pair.diff.before, pair.diff.after) if name]
@@ -251,8 +255,8 @@ def compare(
             for one in pair[:2]
             if one
         }
-        checked = check_conditions(where, span, tables, first_index, scratch, lambda *_: None)
-        matchers, uncovered = checked.matchers(tables), checked.uncovered
+        checked = check_conditions(where, span, tables, first_index, scratch, lambda *_: None).require_all()
+        matchers, uncovered = checked.matchers(tables, similar), checked.uncovered
     keep = bytes if where else _digest
     for row in VersionReader(span, families, first_index, keep=keep, scratch=scratch, progress=phases):
         was, now = row.before, row.last()
@@ -272,7 +276,8 @@ def compare(
     scan_ahead_for_gaps(end.replication_gaps, source.log, end.log_index, end.time_ms)
     named = {pair.new or pair.old: str(pair.diff.after or pair.diff.before) for pair in pairs}
     times = (start.time_ms if first.time_ms is None else first.time_ms, second.time_ms or end.time_ms)
-    return DiffResult(start, end, tuple(found), older, format_gaps(end.replication_gaps, named, *times), uncovered)
+    gaps = format_gaps(end.replication_gaps, named, *times)
+    return DiffResult(start, end, tuple(found), older, gaps, uncovered, similar)
 
 
 def _pair_tables(

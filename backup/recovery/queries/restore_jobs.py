@@ -4,7 +4,7 @@ Past data is read and validated here. The server receives only rows that were ei
 """
 
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -67,8 +67,10 @@ from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import Origin, first_entry_with_origins
 from rewinddb.model.provenance import TABLE_RECORDS
-from rewinddb.model.row_conditions import Condition, RowMatcher, UnmatchedValue, describe_dropped
+from rewinddb.model.repair_selection import ResolvedSelection, SelectedTable
+from rewinddb.model.row_conditions import Condition, SimilarValue, UnmatchedValue, describe_dropped
 from rewinddb.model.selection import parse_name
+from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs.messages import Event
 from rewinddb.server.jobs.pipe import SimplePipe, WorkerPipe
 from rewinddb.server.jobs.scratch import suggesting_cheaper_way
@@ -90,8 +92,7 @@ class TablesRead(Struct, frozen=True, kw_only=True):
 
     `foreign_rows` has the number of rows by table ID, if a dry run has read the history of another cluster.
     `visible_rows` has them if it has read its own, in which another cluster's erasures hide rows.
-    `disk_bytes` is a dry run's estimate of the space that the copied rows and their log need, and `shortage` says if
-    it is lacking.
+    `disk_bytes` is a dry run's estimate of the space that the copied rows and their log need.
     """
 
     log_index: int
@@ -101,7 +102,6 @@ class TablesRead(Struct, frozen=True, kw_only=True):
     foreign_rows: dict[int, int] | UnsetType = UNSET
     visible_rows: dict[int, int] = {}
     disk_bytes: int = 0
-    shortage: list[str] = []
 
 
 class PresentState(Struct, frozen=True, kw_only=True):
@@ -110,21 +110,27 @@ class PresentState(Struct, frozen=True, kw_only=True):
     Attributes:
         successors: UUID of a present or replaced table -> the ID, name and primary key of the present one.
         max_rows: the most changed rows for which whole tables are restored in that way.
+        resumed: what an earlier attempt has selected, if it has written rows.
     """
 
     log_index: int
     successors: dict[str, tuple[int, str, str]]
     max_rows: int
     where: tuple[Condition, ...] = ()
+    resumed: ResolvedSelection | None = None
 
 
 class RewritePlan(Struct, frozen=True, kw_only=True):
-    """The target, the present ID of each table that still exists, and the result of `check_conditions`."""
+    """The target, the tables that still exist, and the findings of `check_conditions`."""
 
     read: TablesRead
-    present_ids: dict[int, int]
-    conditions: list[Condition] = []
+    selected: ResolvedSelection
     uncovered: list[str] = []
+    unmatched: list[str] = []
+
+    @property
+    def present_ids(self) -> dict[int, int]:
+        return {one.table_id: one.present_id for one in self.selected.tables}
 
 
 class TablesFound(Event, tag="tables", frozen=True, kw_only=True):
@@ -157,11 +163,17 @@ class EntriesStaged(Event, tag="entries", frozen=True):
     warnings: list[str]
 
 
+class SimilarFound(Event, tag="similar", frozen=True):
+    """The values in the changed rows that nearly meet a condition. Sent after the last chunk."""
+
+    values: list[SimilarValue]
+
+
 class Heartbeat(Event, tag="heartbeat", frozen=True):
     """Shows that a long log is still being read, so that it is not mistaken for a stalled vault."""
 
 
-RestoreEvent = TablesFound | RowsCounted | EntriesStaged | Heartbeat | ChunkReady
+RestoreEvent = TablesFound | RowsCounted | EntriesStaged | SimilarFound | Heartbeat | ChunkReady
 
 
 class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="read_tables", frozen=True, kw_only=True):
@@ -177,6 +189,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
         keys: return these documents of a single table instead.
         scratch: the directory for the chunk files; None to send no rows.
         is_dry_run: send no rows, but count those of another cluster, which cannot be compared with the present.
+        disk_usage: the server's, for the check that the rows fit.
         present: set if the restore is in place.
         min_staged_entries: stage stored index entries if rows times indexes reach this number; None for never.
     """
@@ -193,6 +206,7 @@ class ReadTables(HistoryRequest[TablesRead, RestoreEvent, ChunksTaken], tag="rea
     scratch: Path | None = None
     is_dry_run: bool = False
     min_staged_entries: int | None = None
+    disk_usage: DiskUsage | None = None
     present: PresentState | None = None
 
 
@@ -242,16 +256,17 @@ def read_tables(request: ReadTables, pipe: WorkerPipe[RestoreEvent, ChunksTaken]
             return read
         omitted = stored.union(request.built)
         copied = [table for table in tables if table.table_id not in omitted]
+        usage = request.disk_usage or DiskUsage()
         if request.is_dry_run:
-            needed, shortage = estimate_room(source, scan, copied, request.scratch / "measured", pipe.step)
-            read = replace_fields(read, disk_bytes=needed, shortage=shortage)
+            needed = estimate_room(source, scan, copied, request.scratch / "measured", usage, pipe.step)
+            read = replace_fields(read, disk_bytes=needed)
             if not must_count:
                 return read
         elif not (tables := copied):
             return read
         staging = EntryStaging(source)
-        folder, checks_room = request.scratch / "rebuilt", not request.is_dry_run
-        total, chunks = table_chunks(source, scan, tables, folder, pipe.step, staging.changed, checks_room=checks_room)
+        folder, checked = request.scratch / "rebuilt", None if request.is_dry_run else usage
+        total, chunks = table_chunks(source, scan, tables, folder, pipe.step, staging.changed, usage=checked)
         if request.is_dry_run:
             counts = dict.fromkeys(table_ids, 0)
             for chunk in chunks:
@@ -280,11 +295,19 @@ def _plan_rewrite(
     """Returns None if tables have to be copied or revived. With `where`, it raises BadSetting instead."""
     if (present := request.present) is None:
         return None
+    if present.resumed is not None:
+        return RewritePlan(read=read, selected=present.resumed)
     span, first = source.span(max(present.log_index, read.log_index)), read.log_index + 1
     found = {one.table_id: present.successors.get(one.uuid) for one in tables}
     ids = {
         one.table_id: now[0] for one in tables if (now := found[one.table_id]) and now[2] == one.definition.primary_key
     }
+    entries = range(first, span.last_index + 1)
+    selected = [
+        SelectedTable(table_id=one.table_id, names=_condition_names(present, one), present_id=ids[one.table_id])
+        for one in tables
+        if one.table_id in ids
+    ]
     if not present.where:
         table_ids = [one.table_id for one in tables]
         may_rewrite = all(ids.get(one) == one for one in table_ids)
@@ -292,22 +315,22 @@ def _plan_rewrite(
         may_rewrite = may_rewrite and request.stored.keys() >= {*table_ids}
         changed = [one for one in table_ids if one not in unchanged]
         is_small = may_rewrite and has_few_changes(span, changed, first, present.max_rows)
-        return RewritePlan(read=read, present_ids=ids) if is_small else None
+        return RewritePlan(read=read, selected=ResolvedSelection.of(entries, selected, (), ())) if is_small else None
     if _is_foreign(request, planned.known):
         raise BadSetting("`where` compares the target with the present, so it needs this cluster's own history.")
-    names = _condition_names(present, [one for one in tables if one.table_id in ids])
-    names |= {ids[table_id]: each for table_id, each in names.items()}
+    names = {table_id: one.names for one in selected for table_id in (one.table_id, one.present_id)}
     try:
         checked = check_conditions(present.where, span, names, first, request.source.make_scratch(), pipe.step)
     except UnmatchedValue as error:
         if gone := [describe_dropped(str(one.name)) for one in tables if one.table_id not in ids]:
             raise UnmatchedValue(" ".join(gone), f"In the other tables: {error.message}") from error
         raise
-    return RewritePlan(read=read, present_ids=ids, conditions=checked.conditions, uncovered=checked.uncovered)
+    resolved = ResolvedSelection.of(entries, selected, present.where, checked.conditions)
+    return RewritePlan(read=read, selected=resolved, uncovered=checked.uncovered, unmatched=checked.unmatched)
 
 
-def _condition_names(present: PresentState, tables: Iterable[PastTable]) -> dict[int, tuple[str, str]]:
-    return {one.table_id: (str(one.name), present.successors[one.uuid][1]) for one in tables}
+def _condition_names(present: PresentState, table: PastTable) -> tuple[str, str]:
+    return str(table.name), present.successors[table.uuid][1]
 
 
 def _send_changed_rows(
@@ -319,17 +342,17 @@ def _send_changed_rows(
 ) -> None:
     present, scratch = request.present, request.scratch
     assert present is not None and scratch is not None
-    existing, matchers = {one.table_id: one for one in tables if one.table_id in plan.present_ids}, None
-    if plan.conditions:
-        names = _condition_names(present, existing.values())
-        matchers = {table_id: RowMatcher(plan.conditions, *each) for table_id, each in names.items()}
+    selected, present_ids, similar = plan.selected, plan.present_ids, set[SimilarValue]()
+    existing, matchers = {one.table_id: one for one in tables if one.table_id in present_ids}, None
+    if present.where:
+        matchers = selected.matchers(present.where, similar)
         existing = {table_id: one for table_id, one in existing.items() if matchers[table_id].conditions}
-    span, first = source.span(max(present.log_index, plan.read.log_index)), plan.read.log_index + 1
+    span = source.span(max(present.log_index, selected.last_index))
+    entries = range(selected.first_index, selected.last_index + 1)
     scratch.mkdir(parents=True, exist_ok=True)
     with reporting_damaged_images():
-        send_chunks(
-            pipe, scratch, changed_chunks(span, existing, plan.present_ids, first, matchers, scratch, pipe.step)
-        )
+        send_chunks(pipe, scratch, changed_chunks(span, existing, present_ids, entries, matchers, scratch, pipe.step))
+    pipe.send(SimilarFound(sorted(similar)))
 
 
 def _has_own_rows(

@@ -2,6 +2,7 @@
 
     undo_targets         which writes are targeted, and which rows they touch
     table_replacements   which tables replaced theirs in restores
+    selected_writes      which of those rows meet the conditions, if there are any; the targets are then found again
     row_versions         these rows before the targeted writes, and all writes since
     here                 the histories, in key order
 
@@ -21,10 +22,13 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from rewinddb.backup.images.image_loading import Progress
+from rewinddb.backup.recovery.queries.past_access import PastAccess, Viewer
+from rewinddb.backup.recovery.queries.selected_writes import RowOwners, SelectedWrites, from_first_target
 from rewinddb.backup.recovery.queries.sole_writes import find_sole_writes
 from rewinddb.backup.recovery.queries.table_replacements import RESTORES
 from rewinddb.backup.recovery.queries.undo_targets import NotInLog, TargetsFound, UndoFilter, UndoTargets, WrittenTable
-from rewinddb.backup.recovery.reading.condition_check import check_conditions
+from rewinddb.backup.recovery.reading.condition_check import CheckedConditions, check_conditions
 from rewinddb.backup.recovery.reading.erased_rows import logged_documents
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
@@ -40,7 +44,8 @@ from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.model import datum as d
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.formatting import format_time
-from rewinddb.model.row_conditions import Owners, RowMatcher, UnmatchedValue
+from rewinddb.model.repair_selection import ResolvedSelection, SelectedTable
+from rewinddb.model.row_conditions import RowMatcher, SimilarValue, UnmatchedValue
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
@@ -63,6 +68,7 @@ class ReadRowHistories(
         present_names: the same for its name, if the filter has conditions.
         done: (table, key) of the last row that was already processed.
         archived_index: the first entry that any vault may have.
+        viewer: the undo's user, unless that is `admin`.
     """
 
     filter: UndoFilter
@@ -72,64 +78,134 @@ class ReadRowHistories(
     done: tuple[int, bytes] | None = None
     selection: WriteSelection = ALL_WRITES
     archived_index: int = sys.maxsize
+    viewer: Viewer | None = None
 
 
 def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound | ChunkReady, ChunksTaken]) -> None:
-    history = request.source.open()
-    spans = _spans_for_filter(history, request.filter)
+    history, undo_filter, access = request.source.open(), request.filter, PastAccess(request.viewer)
+    spans = _spans_for_filter(history, undo_filter)
     last_index = spans[-1].last_index
     request.scratch.mkdir(parents=True, exist_ok=True)
-    targets = UndoTargets(request.filter, history.corrections, request.scratch)
-    targets.read(spans, last_index, pipe.step)
+
+    def find_targets(narrowed: UndoFilter, among: SelectedWrites | None, progress: Progress) -> UndoTargets:
+        targets = UndoTargets(narrowed, history.corrections, request.scratch, among, access)
+        targets.read(spans, last_index, progress)
+        return targets
+
+    # The limit on atomic queries concerns only those that the conditions select.
+    unconditional = dataclasses.replace(undo_filter, atomic_rows=0) if undo_filter.where else undo_filter
+    targets = find_targets(unconditional, None, pipe.step)
+    searched, checked, similar = targets.tables, None, set[SimilarValue]()
+    if undo_filter.where and targets.positions:
+        try:
+            checked = None if undo_filter.resumed else _check_conditions(request, targets, spans, access, pipe.step)
+        except UnmatchedValue as error:  # the server first checks that the user may know that
+            pipe.send(replace(targets.summary(last_index), refusal=str(error)))
+            return
+        candidates = _resolve(request, targets, checked, last_index)
+        matchers = candidates.matchers(undo_filter.where, similar)
+        matchers = {table_id: matchers[table_id] for table_id in _readable_tables(searched, access)}
+        with rejecting_malformed_effects(), reporting_damaged_images():
+            rows = _target_rows(request, targets, spans, partial(_as_phase, pipe.step, "selected"))
+            among = SelectedWrites(rows, matchers, candidates.last_index)
+        targets = find_targets(undo_filter, among, partial(_as_phase, pipe.step, "narrowed"))
     is_whole = bool(history.vaults) or (history.log.ranges.after(0) or 0) <= request.archived_index
     targets.read_surroundings(history.log, last_index, pipe.step, is_whole=is_whole)
-    found = targets.summary(last_index)
+    found = replace(targets.summary(last_index), searched=searched, checked=checked, similar=sorted(similar))
     if not targets.positions:
         pipe.send(found)
         return
-    span = _span_from(first := next(iter(targets.positions)) // ENTRY_ROWS, spans)
+    rows = _target_rows(request, targets, spans, partial(_as_phase, pipe.step, "rows"))
+    selected = _resolve(request, targets, checked, last_index).with_needed_names(undo_filter.where)
     with rejecting_malformed_effects():
-        sole = find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
-    matchers: dict[int, RowMatcher] = {}
-    if request.filter.where:
-        names = {table_id: condition_names(table, request.present_names) for table_id, table in targets.tables.items()}
-        unwritten = {*request.present_names.values()} - {name for each in names.values() for name in each}
-        where = [one for one in request.filter.where if one.table not in unwritten]
-        try:
-            with reporting_damaged_images():
-                checked = check_conditions(where, span, names, first, request.scratch, lambda *_: None)
-        except UnmatchedValue as error:  # the server first checks that the user may know that
-            pipe.send(replace(found, refusal=str(error)))
-            return
-        found, matchers = replace(found, checked=checked), checked.matchers(names)
-    pipe.send(replace(found, sole=sole if sole and not request.filter.where else msgspec.UNSET))
+        sole = (
+            None
+            if undo_filter.where
+            else find_sole_writes(history.log, targets, last_index, partial(pipe.step, "others"))
+        )
+    pipe.send(replace(found, selected=selected, sole=sole or msgspec.UNSET))
+    matchers = selected.matchers(undo_filter.where) if undo_filter.where else {}
     families = targets.replacements.families(targets.tables, request.successors)
     rewrites = {
         at: [one for one in targets.replacements.rewrites if one.table_id in families[at].table_ids] for at in families
     }
-    rows = VersionReader(
-        span,
-        families,
-        first,
-        targets.touched,
-        is_target=_among(iter(targets.positions)),
-        notes=_revert_records,
-        scratch=request.scratch,
-        progress=lambda phase, done, total: pipe.step("rows", done, total) if phase == "writes" else None,
-    )
     remaining = (row for row in rows if request.done is None or row[:2] > request.done)
     marked = (
         row._replace(writes=_with_rewrites(row, rewrites[row.family])) if rewrites[row.family] else row
         for row in remaining
     )
-    histories = ((row, _history(row, targets.units, request.selection, matchers.get(row.family))) for row in marked)
+    histories = (
+        (row, _history(row, targets.units, request.selection, matchers.get(row.family), selected.last_index))
+        for row in marked
+    )
     with rejecting_malformed_effects(), reporting_damaged_images():
         send_chunks(pipe, request.scratch, _chunks(histories))
 
 
-def condition_names(table: WrittenTable, present_names: Mapping[str, str]) -> tuple[str, str]:
+def _as_phase(progress: Progress, name: str, phase: str, done: int, total: int) -> None:
+    """Reports a reader's pass over the log as a phase of the undo."""
+    if phase != "rows":
+        progress(name, done, total)
+
+
+def _first_index(targets: UndoTargets) -> int:
+    return next(iter(targets.positions)) // ENTRY_ROWS
+
+
+def _target_rows(
+    request: ReadRowHistories, targets: UndoTargets, spans: list[HistorySpan], progress: Progress
+) -> VersionReader:
+    first = _first_index(targets)
+    return VersionReader(
+        _span_from(first, spans),
+        targets.replacements.families(targets.tables, request.successors),
+        first,
+        targets.touched,
+        is_target=_among(iter(targets.positions)),
+        notes=_revert_records,
+        scratch=request.scratch,
+        progress=progress,
+    )
+
+
+def _readable_tables(tables: Mapping[int, WrittenTable], access: PastAccess) -> dict[int, int]:
+    """Returns by ID the first entry of each table that the user may see, if any."""
+    subjects = {table_id: (one.database_uuid, one.uuid, one.name) for table_id, one in tables.items()}
+    return {table_id: access.first_index(*one) for table_id, one in subjects.items() if access.allows(*one)}
+
+
+def _check_conditions(
+    request: ReadRowHistories, targets: UndoTargets, spans: list[HistorySpan], access: PastAccess, progress: Progress
+) -> CheckedConditions:
+    """Searches only what the user may read. A condition for another existing table selects nothing."""
+    first, readable = _first_index(targets), _readable_tables(targets.tables, access)
+    written = {table_id: _condition_names(table, request) for table_id, table in targets.tables.items()}
+    names = {table_id: written[table_id] for table_id in readable}
+    others = {*request.present_names.values(), *chain(*written.values())}.difference(*names.values())
+    where = [one.with_readings() if one.table in others else one for one in request.filter.where]
+    span, on_progress = _span_from(first, spans), partial(_as_phase, progress, "selected")
+    with reporting_damaged_images():
+        checked = check_conditions(where, span, names, first, request.scratch, on_progress, readable)
+    hidden = (written[table_id][-1] for table_id in written.keys() - readable.keys())
+    return checked._replace(uncovered=sorted({*checked.uncovered, *hidden}))
+
+
+def _resolve(
+    request: ReadRowHistories, targets: UndoTargets, checked: CheckedConditions | None, last_index: int
+) -> ResolvedSelection:
+    if (resumed := request.filter.resumed) is not None:
+        return resumed
+    tables = [
+        SelectedTable(table_id=table_id, names=_condition_names(table, request) if checked else ())
+        for table_id, table in targets.tables.items()
+    ]
+    entries = range(_first_index(targets), last_index + 1)
+    return ResolvedSelection.of(entries, tables, request.filter.where, checked.conditions if checked else ())
+
+
+def _condition_names(table: WrittenTable, request: ReadRowHistories) -> tuple[str, str]:
     """A condition may give a table its name at the time, or its present one."""
-    return str(table.name), present_names.get(table.uuid, str(table.name))
+    return str(table.name), request.present_names.get(table.uuid, str(table.name))
 
 
 def decode_history(row: bytes) -> RowHistory:
@@ -215,7 +291,7 @@ def _with_rewrites(row: RowVersions, rewrites: Sequence[InPlaceRestore]) -> Iter
 
 
 def _history(
-    row: RowVersions, units: Mapping[int, str], selection: WriteSelection, matcher: RowMatcher | None
+    row: RowVersions, units: Mapping[int, str], selection: WriteSelection, matcher: RowMatcher | None, last_index: int
 ) -> RowHistory | None:
     """Builds a row's history from its first targeted write, or returns None."""
     # `HistoryBuilder` folds writes as they stream by. If an undo at 30 reverted the write at 10 but not that at 20, it
@@ -228,23 +304,21 @@ def _history(
             continue
         is_selective, records = noted
         reverts[note.position] = [Reverted(at, at + more, tuple(path), is_selective) for at, more, *path in records]
-    builder, before, owners = None, row.before, None if matcher is None else Owners(matcher)
+    if not (row := from_first_target(row)).writes:
+        return None
+    builder = HistoryBuilder(row.before, list(chain(*reverts.values())) if reverts else (), selection)
+    owners = None if matcher is None else RowOwners(matcher, row, last_index)
     for write in row.writes:
-        if builder is None and not write.is_target:
-            before = write.row
-            continue
         if owners is not None:
-            owners.add(None if builder else before)
-            owners.add(write.row)
-        builder = builder or HistoryBuilder(before, list(chain(*reverts.values())) if reverts else (), selection)
+            owners.add_write(write)
         position = write.position
         source_index = restored_from.get(position) if write.restore is None else write.restore.source_index
         if source_index is None or write.is_target:
             builder.add(write.row, position, write.is_target, reverts.get(position, ()), units.get(position, ""))
         else:
             builder.history.replace(write.row, position, write_position(source_index + 1, 0))
-    if builder is None or owners is None:
-        return None if builder is None else builder.history
+    if owners is None:
+        return builder.history
     builder.history.ownership = owners.ownership
     is_needed = builder.history.ownership or any(run.unit for run in builder.history.runs)  # to keep its query whole
     return builder.history if is_needed else None

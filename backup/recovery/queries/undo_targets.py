@@ -15,6 +15,8 @@ from msgspec import UNSET, Struct, UnsetType
 
 from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.queries.catalog_leftovers import CatalogLeftovers, Leftover
+from rewinddb.backup.recovery.queries.past_access import PastAccess
+from rewinddb.backup.recovery.queries.selected_writes import SelectedWrites
 from rewinddb.backup.recovery.queries.table_replacements import TableReplacements
 from rewinddb.backup.recovery.queries.unselected_writes import (
     Boundary,
@@ -54,7 +56,8 @@ from rewinddb.model.origin import (
     displayed,
     first_entry_for_origins,
 )
-from rewinddb.model.row_conditions import Condition
+from rewinddb.model.repair_selection import ResolvedSelection
+from rewinddb.model.row_conditions import Condition, SimilarValue
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import SCHEMA
 from rewinddb.model.tags import Tags, has_tags
@@ -84,7 +87,8 @@ class UndoFilter:
         address, tags, from_ms, to_ms: these also narrow the IDs in `names`.
         tables, keys: only writes to these tables or databases, and to these rows.
         table_uuids: the tables that have one of those names now, and those that they replaced.
-        where: selects among the rows. That is left to the readers of their histories.
+        where: selects among the rows. That takes their histories, and gives the `SelectedWrites`.
+        resumed: the entries and tables of an earlier attempt, which then decide in place of `tables`.
         owner: the queries must belong to this user.
         atomic_rows: the most writes of atomic queries that may be selected. 0 treats them as ordinary writes.
     """
@@ -101,6 +105,7 @@ class UndoFilter:
     atomic_rows: int = 0
     where: tuple[Condition, ...] = ()
     tags: Tags = field(default_factory=dict)
+    resumed: ResolvedSelection | None = None
 
     @property
     def first_index(self) -> int:
@@ -164,7 +169,9 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
         older: the request that completes `before` from a vault.
         sole: see `sole_writes`.
         leftovers, more_leftovers: the first changes of the selected queries that are no writes to rows, and remain.
-        checked, refusal: the filter's conditions, or why they cannot be used.
+        searched: the `tables`, and those in which the conditions select nothing.
+        selected: what another attempt would resume from.
+        checked, similar, refusal: what is known of the filter's conditions, or why they cannot be used.
         written_keys: those of the filter's keys that a targeted write has.
     """
 
@@ -188,7 +195,10 @@ class TargetsFound(Event, tag="targets", frozen=True, kw_only=True):
     leftovers: list[Leftover] = []
     more_leftovers: int = 0
     written_keys: frozenset[bytes] = frozenset()
+    searched: dict[int, WrittenTable] = {}
+    selected: ResolvedSelection | None = None
     checked: CheckedConditions | None = None
+    similar: list[SimilarValue] = []
     refusal: str = ""
 
 
@@ -214,11 +224,22 @@ class TargetTotals:
 
 
 class UndoTargets:
-    """Collects the targeted writes. `positions` is in log order; see `write_position`."""
+    """Collects the targeted writes. `positions` is in log order; see `write_position`.
+
+    `among` narrows them to what the filter's conditions select, and `access` has the permissions of the undo's user.
+    """
 
     def __init__(
-        self, undo_filter: UndoFilter, corrections: Sequence[SkewedRange], scratch: Path | None = None
+        self,
+        undo_filter: UndoFilter,
+        corrections: Sequence[SkewedRange],
+        scratch: Path | None = None,
+        among: SelectedWrites | None = None,
+        access: PastAccess | None = None,
     ) -> None:
+        self._among = among
+        self._access = access or PastAccess()
+        self._resumed_ids = None if undo_filter.resumed is None else undo_filter.resumed.names.keys()
         self.positions = SpilledNumbers(scratch)
         self.units: dict[int, str] = {}  # position -> query ID, for the writes of atomic queries
         self._is_widened = False
@@ -249,7 +270,16 @@ class UndoTargets:
         self._packed: set[Hashable] = set()  # IDs that wrote packed rows
         self._selected: dict[int, bool] = {}  # cache: table ID -> whether the filter matches it
         self._shapes: set[tuple[str, str]] = set()  # of the summaries
-        self._similar = ShapeFilter(self._shapes, self.tables, undo_filter.address, undo_filter.keys, undo_filter.tags)
+        self._readable: dict[int, int] = {}
+        self._similar = ShapeFilter(
+            self._shapes,
+            self.tables,
+            undo_filter.address,
+            undo_filter.keys,
+            undo_filter.tags,
+            undo_filter.owner,
+            self._readable,
+        )
         self._first: tuple[int, int, int] | None = None  # the fields of a `Boundary`
         self._last = (0, 0, 0)
         self._named = self._named_between = 0  # similar writes of selected queries: so far, and up to the last target
@@ -288,13 +318,16 @@ class UndoTargets:
                     if entry.catalog_effects:
                         changes.end_entry(entry.log_index, self._selects_change if is_selected else None)
         self._leftovers = changes.find(scan.catalog)
+        for table in scan.catalog.tables.values() if self._filter.tags and self._filter.owner else ():
+            if self._access.allows(*(subject := (table.database, table.uuid, table_name(scan.catalog, table)))):
+                self._readable[table.table_id] = self._access.first_index(*subject)
         for name in self._filter.names:
             if name not in self._with_rows or (name.last and name in self._packed):
                 raise self._not_found(name)
 
     def read_surroundings(self, log: Log, last_index: int, progress: Progress, *, is_whole: bool) -> None:
         """Counts the other writes of the targets' shapes. Unless the log `is_whole`, a vault has older entries."""
-        if self._first is not None and self._shapes:
+        if self._first is not None and self._shapes and self._filter.resumed is None:
             search = UnselectedSearch(self._similar, Boundary(*self._first), Boundary(*self._last), self._corrections)
             self._before, during, self._after = search.read(log, last_index, progress, is_whole=is_whole)
             self._between, self._older = max(during - self._named_between, 0), search.rest
@@ -336,6 +369,7 @@ class UndoTargets:
             queries=[summary.as_row() for summary in summaries[:MAX_LISTED]],
             more_queries=self._more_queries + sum(summary.queries for summary in summaries[MAX_LISTED:]),
             tables=self.tables,
+            searched=self.tables,
             changes=len(self.positions),
             unattributed=[summary.query for summary in summaries if summary.origin == UNMARKED][:MAX_LISTED],
             has_units=bool(self.units),
@@ -356,6 +390,8 @@ class UndoTargets:
     def _match_entry(self, entry: ScannedEntry, catalog: Catalog) -> bool:
         """Collects the targeted writes of an entry. Returns whether it has a selected query with all its effects."""
         parts, time_ms, is_selected = entry.queries, entry.time_ms, False
+        if self._filter.resumed is not None and entry.log_index > self._filter.resumed.last_index:
+            return False
         matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
             return False
@@ -379,16 +415,9 @@ class UndoTargets:
                 self._named += self._similar.count(part)
                 continue
             is_selected |= not all(isinstance(one, QueryId) and (one.tables or one.key or one.entries) for one in names)
-            targeted: dict[int, SingleRowEffect] = {}
-            for name in names:
-                found = self._matching_rows(name, rows, entry.log_index, catalog)
-                if found and part.is_atomic and self._filter.atomic_rows:
-                    found = self._whole_unit(part.query, rows, len(found), catalog)
-                before = len(targeted)  # IDs may overlap
-                targeted.update(found)
-                if len(targeted) > before:
-                    self._summarize(name, part, time_ms, len(targeted) - before, entry.log_index)
-            if len(targeted) < len(rows) and len(self._divided) < MAX_LISTED:
+            matched, targeted = self._match_query(part, names, rows, entry, catalog)
+            is_of_others = self._among is not None and not targeted
+            if matched < len(rows) and len(self._divided) < MAX_LISTED and not is_of_others:
                 self._divided.update(
                     name._replace(tables=(), key="", entries=()) for name in names if isinstance(name, QueryId)
                 )
@@ -397,14 +426,39 @@ class UndoTargets:
             self.positions.extend(sorted(targeted))
             self._touch(targeted.values(), catalog, part.query)
             self._named += self._similar.count(part)
-            if targeted:
+            if matched:  # the writes of other customers are not outside the period, so they call for no warning
                 self._last, self._named_between = (entry.log_index, number, time_ms), self._named
                 self._first = self._first or self._last
-                if part.query.entry not in self._available and len(self._unreachable) < MAX_LISTED:
-                    self._unreachable.add(part.query)
+            if targeted and part.query.entry not in self._available and len(self._unreachable) < MAX_LISTED:
+                self._unreachable.add(part.query)
             if displayed(part.origin).user == EXPIRY_USER:
                 self._expired_tables.update(effect.table_id for effect in targeted.values())
         return is_selected
+
+    def _match_query(
+        self,
+        part: QueryEffects,
+        names: Sequence[Hashable],
+        rows: list[tuple[int, SingleRowEffect]],
+        entry: ScannedEntry,
+        catalog: Catalog,
+    ) -> tuple[int, dict[int, SingleRowEffect]]:
+        """Returns the number of a query's writes that match apart from the conditions, and the targeted ones."""
+        matched, targeted, among = set[int](), dict[int, SingleRowEffect](), self._among
+        for name in names:
+            found = self._matching_rows(name, rows, entry.log_index, catalog)
+            count = len(found)
+            matched.update(position for position, _ in found)
+            if among is not None:
+                found = [row for row in found if row[0] in among.met]
+            if found and part.is_atomic and self._filter.atomic_rows:
+                found = self._whole_unit(part.query, rows, count, catalog)
+                matched.update(position for position, _ in found)
+            new = [position for position, _ in found if position not in targeted]  # IDs may overlap
+            targeted.update(found)
+            if reverted := new if among is None else [at for at in new if at in among.met and at not in among.moved]:
+                self._summarize(name, part, entry.time_ms, len(reverted), entry.log_index)
+        return len(matched), targeted
 
     def _selects_change(self, change: CatalogChange, uuid: str) -> bool:
         """Whether the filter's tables and keys include a change to the catalog."""
@@ -502,6 +556,9 @@ class UndoTargets:
                 self._with_rows.add(name)
         if undo_filter.keys:
             rows = [row for row in rows if row[1].key in undo_filter.keys]
+        if undo_filter.resumed is not None and self._resumed_ids is not None:
+            is_within = log_index >= undo_filter.resumed.first_index
+            return [row for row in rows if is_within and row[1].table_id in self._resumed_ids]
         return [row for row in rows if self._has_table(row[1].table_id, catalog)] if undo_filter.tables else rows
 
     def _has_table(self, table_id: int, catalog: Catalog) -> bool:

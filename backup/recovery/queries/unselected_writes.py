@@ -6,7 +6,7 @@ user and query text, before or after the selection show that the release began e
 
 import logging
 import sys
-from collections.abc import Collection, Iterable, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
@@ -58,7 +58,8 @@ class UnselectedWrites(Struct, frozen=True, kw_only=True):
 class ShapeFilter:
     """Recognizes the writes of some shapes (user and query text) to some tables. Empty `keys` stand for all.
 
-    With `tags`, it instead recognizes all that the users of those shapes wrote with these tags, to any table.
+    With `tags`, it instead recognizes all that anybody wrote with these tags, to any table. If there is an `owner`,
+    the writes of other users count only in the tables that are `readable` for it, from the entry given there.
     """
 
     shapes: Set[tuple[str, str]]
@@ -66,23 +67,26 @@ class ShapeFilter:
     address: str | None
     keys: Set[bytes]
     tags: Tags = field(default_factory=dict)
+    owner: str | None = None
+    readable: Mapping[int, int] = field(default_factory=dict)
 
     def has_table(self, table_id: int) -> bool:
         return bool(self.tags) or table_id in self.table_ids
 
     def _is_alike(self, origin: Origin, tags: Tags | None) -> bool:
         if self.tags:
-            return has_tags(tags, self.tags) and any(user == origin.user for user, _ in self.shapes)
-        return origin.shape in self.shapes
+            return has_tags(tags, self.tags)
+        return origin.shape in self.shapes and self.address in (None, origin.address)
 
     def count(self, part: QueryEffects) -> int:
         origin = part.origin
-        if not (
-            isinstance(origin, Origin) and self.address in (None, origin.address) and self._is_alike(origin, part.tags)
-        ):
+        if not (isinstance(origin, Origin) and self._is_alike(origin, part.tags)):
             return 0
+        is_own = self.owner in (None, origin.user)
         return sum(
-            self.has_table(one.table_id) and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
+            self.has_table(one.table_id)
+            and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
+            and (is_own or part.query.entry >= self.readable.get(one.table_id, sys.maxsize))
             for one in SingleRowEffect.among(part.effects)
         )
 
@@ -142,8 +146,9 @@ class UnselectedSearch:
         self._corrections = corrections
         self._before, self._during, self._after = _Tally(), _Tally(), _Tally()
         # An entry spells out the origins of its writes, so most entries need no decoding.
-        has_texts = len(shapes.shapes) <= MAX_TEXTS and not shapes.tags
-        self._words = {(text if has_texts else user).encode() for user, text in shapes.shapes}
+        has_texts = len(shapes.shapes) <= MAX_TEXTS
+        words = shapes.tags or (text if has_texts else user for user, text in shapes.shapes)
+        self._words = {word.encode() for word in words}
 
     def read(
         self, log: Log, last_index: int, progress: Progress, *, is_whole: bool

@@ -46,7 +46,7 @@ from rewinddb.model.origin import (
     displayed,
     first_entry_for_origins,
 )
-from rewinddb.model.row_conditions import Condition
+from rewinddb.model.row_conditions import Condition, SimilarValue
 from rewinddb.model.scratch_databases import is_scratch
 from rewinddb.model.selection import TableName
 from rewinddb.model.table_definition import IndexDefinition
@@ -184,6 +184,7 @@ class WritesReport(Struct, frozen=True):
     jobs: dict[str, int] | UnsetType = UNSET  # the changes that were only counted, by system table
     uncovered: list[str] | UnsetType = UNSET  # the tables whose rows have no field of the conditions
     restricted: bool | UnsetType = UNSET  # set if the user's permissions hide a selected table
+    similar: list[SimilarValue] | UnsetType = UNSET  # the values that nearly meet a condition
 
 
 class FindWrites(SimpleHistoryRequest[WritesReport], tag="find_writes", frozen=True, kw_only=True):
@@ -232,7 +233,10 @@ def find_writes(request: FindWrites, pipe: SimplePipe) -> WritesReport:
         notable = WriteSearch(replace(writes_filter, shapes=shapes), history.corrections, read_from, rows)
         notable.read(spans, pipe.step)
         found.adopt(notable)
-    return structs.replace(found.report(spans[-1].log), uncovered=(rows.uncovered if rows else None) or UNSET)
+    report = found.report(spans[-1].log)
+    if rows is None:
+        return report
+    return structs.replace(report, uncovered=rows.uncovered or UNSET, similar=sorted(rows.similar) or UNSET)
 
 
 def describe_name(name: TableName) -> str:
@@ -366,11 +370,11 @@ class WriteSearch:
         shown = largest if largest.rows >= MIN_LARGEST_ROWS else UNSET
         return structs.replace(row, address=address, addresses=len(totals.addresses), largest=shown)
 
-    def searched(self) -> tuple[dict[int, list[str]], int]:
-        """Returns the names of the listed tables by ID, and the first entry of the period that the user may see."""
+    def searched(self) -> tuple[dict[int, list[str]], int, dict[int, int]]:
+        """Returns the names of the listed tables, the period's first entry, and the first that each table may show."""
         tables = {table_id: [str(name)] for table_id, name in self._names.items() if self._has_table(table_id)}
-        readable = (self._filter.readable_since.get(self._uuids[table_id], 0) for table_id in tables)
-        return tables, max([self._since_index, *readable])
+        readable = {table_id: self._filter.readable_since.get(self._uuids[table_id], 0) for table_id in tables}
+        return tables, self._since_index, readable
 
     def renamed_tables(self) -> set[str]:
         """The UUIDs of tables whose writes were hidden under an earlier name, though their last name is requested."""

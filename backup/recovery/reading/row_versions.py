@@ -72,6 +72,19 @@ class RowVersions(NamedTuple):
             row = write.row
         return row
 
+    def since(self, log_index: int) -> RowVersions:
+        """Skips the writes before an entry."""
+        return self.from_first(lambda write: write.log_index >= log_index)
+
+    def from_first(self, is_first: Callable[[Write], bool]) -> RowVersions:
+        """Skips the writes before the first that passes a test. If none does, `writes` is an empty tuple."""
+        before, writes = self.before, iter(self.writes)
+        for write in writes:
+            if is_first(write):
+                return self._replace(before=before, writes=chain((write,), writes))
+            before = write.row
+        return self._replace(before=before, writes=())
+
 
 @dataclass
 class VersionReader:

@@ -48,20 +48,23 @@ def changed_chunks(
     span: HistorySpan,
     tables: Mapping[int, PastTable],
     present_ids: Mapping[int, int],
-    first_index: int,
+    entries: range,
     matchers: Mapping[int, RowMatcher] | None,
     scratch: Path,
     progress: Progress,
 ) -> Iterator[RowChunk]:
-    """Yields the rows that differ between the target and the end of the span, or those of them that `matchers` select.
+    """Yields the rows that differ before and after the `entries`, or those of them that `matchers` select.
 
-    The mappings are by the tables' IDs at the target, which the chunks have too.
+    The mappings are by the tables' IDs at the target, which the chunks have too. For a restore that resumes, the span
+    goes on after the `entries`.
     """
-    families = {one: TableFamily.of(one, present_ids[one], span.last_index) for one in tables}
+    last_index = entries.stop - 1
+    # A table that has replaced another takes over within the entries, so that it does not count as a later write.
+    families = {one: TableFamily.of(one, present_ids[one], last_index - 1) for one in tables}
 
     def rows() -> Iterator[tuple[int, bytes, bytes]]:
-        for row in VersionReader(span, families, first_index, scratch=scratch, progress=progress):
-            if (stored := _restored(row, None if matchers is None else matchers[row.family])) is not None:
+        for row in VersionReader(span, families, entries.start, scratch=scratch, progress=progress):
+            if (stored := _restored(row, None if matchers is None else matchers[row.family], last_index)) is not None:
                 if stored not in (ABSENT, MOVED):
                     table = tables[row.family]
                     check_rows(table.name, table.definition.primary_key, (row.key,), (stored,))
@@ -71,14 +74,17 @@ def changed_chunks(
         yield from pack_chunks(table_id, (row[1:] for row in of_table), CHUNK_BYTES, CHUNK_ROWS, compresses=False)
 
 
-def _restored(row: RowVersions, matcher: RowMatcher | None) -> bytes | None:
-    """Returns None for a row that is not selected, or does not differ."""
+def _restored(row: RowVersions, matcher: RowMatcher | None, last_index: int) -> bytes | None:
+    """Returns None for a row that is not selected, does not differ, or has been restored after `last_index`."""
     if matcher is None:
         return None if row.last() == row.before else row.before or ABSENT
     owners, last = Owners(matcher), row.before
     owners.add(last)
     for write in row.writes:
-        owners.add(last := write.row)
+        if write.log_index <= last_index:
+            owners.add(last := write.row)
+        elif write.row == row.before:  # an earlier attempt has written it, so what follows is the application's
+            return None
     if last == row.before or not (ownership := owners.ownership):
         return None
     return MOVED if ownership is Ownership.MOVED else row.before or ABSENT

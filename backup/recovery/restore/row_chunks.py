@@ -20,15 +20,17 @@ from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_eff
 from rewinddb.backup.recovery.reading.sources import RestoreSource
 from rewinddb.backup.recovery.reading.target_scan import TargetScan
 from rewinddb.backup.recovery.restore.changed_keys import ChangedKeys
+from rewinddb.backup.recovery.restore.disk_room import COPIES, missing_at_end, require_room
 from rewinddb.backup.recovery.restore.rebuild import TableSubset, check_rows, rebuild
 from rewinddb.backup.vaults.format.manifest import TableImage
 from rewinddb.model.catalog import Table
-from rewinddb.model.errors import DiskFull, UnfitArchive
-from rewinddb.model.formatting import format_size
+from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.packed_rows import compress_rows, encode_rows
 from rewinddb.model.selection import TableName
-from rewinddb.operating_system.paths import entries, exists
+from rewinddb.operating_system.paths import exists
 from rewinddb.server.data.disk_space import Space, measure
+from rewinddb.server.data.disk_usage import DiskUsage
+from rewinddb.server.data.scratch_files import scratch_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
 
 CHUNK_BYTES: Final = 4 << 20  # bytes of rows, as in a base backup's blocks
@@ -53,12 +55,12 @@ def table_chunks(
     progress: Progress,
     changed: ChangedKeys | None = None,
     *,
-    checks_room: bool = False,
+    usage: DiskUsage | None = None,
 ) -> tuple[int, Iterator[RowChunk]]:
     """Returns the total row count and an iterator over the chunks, table by table.
 
     Any rebuild finishes before this returns. The call and the iterator raise UnfitArchive, VaultUnavailable or
-    DiskFull. With `checks_room`, the call refuses rows that the disk of `scratch` cannot hold together with their log.
+    DiskFull. Given the `usage` of the disk of `scratch`, the call refuses rows that would not fit there.
     """
     images = {(image.table_id, image.uuid): image for image in source.plan.image.tables}
     untouched = []
@@ -79,9 +81,9 @@ def table_chunks(
                     for block in rebuilt.blocks(table.table_id, block_bytes=CHUNK_BYTES):
                         yield from pack_chunks(table.table_id, zip(block.keys, block.rows, strict=True), CHUNK_BYTES)
 
-    if checks_room:
+    if usage is not None:
         stored_bytes = sum(block.stored_bytes for _, image in untouched for block in image.blocks)
-        _check_room(scratch, stored_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total))
+        _check_room(scratch, usage, stored_bytes, rebuilt_chunks(), lambda rows: progress("measured", rows, total))
 
     def chunks() -> Iterator[RowChunk]:
         with rejecting_malformed_effects(), source.rows.prefetching(image for _, image in untouched) as rows:
@@ -95,48 +97,46 @@ def table_chunks(
 
 
 def estimate_room(
-    source: RestoreSource, scan: TargetScan, tables: Sequence[Table], scratch: Path, progress: Progress
-) -> tuple[int, list[str]]:
-    """Returns about the most disk space that copies of the tables need, and the refusal that a restore would get.
+    source: RestoreSource,
+    scan: TargetScan,
+    tables: Sequence[Table],
+    scratch: Path,
+    usage: DiskUsage,
+    progress: Progress,
+) -> int:
+    """Returns about the most disk space that copies of the tables need. Raises DiskFull where a restore would.
 
     The estimate ignores compression, and counts each version of a row. The rows are read only if it is too large.
     """
     table_ids = {table.table_id for table in tables}
     images = [image for image in source.plan.image.tables if image.table_id in table_ids]
-    needed = 2 * (sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids))
+    size = sum(map(source.rows.row_bytes, images)) + sum(scan.logged_bytes.get(one, 0) for one in table_ids)
     space = _measure(scratch)
-    if space.fits_scratch(needed):
-        return needed, []
-    try:
-        table_chunks(source, scan, tables, scratch, progress, checks_room=True)
-    except DiskFull as error:
-        return needed, [f"The restore would be refused. {error}"]
-    return space.spare_bytes, []
+    if space.fits_scratch(size) and not missing_at_end(space.plus(-size), usage, size, freed=2 * size):
+        return COPIES * size
+    table_chunks(source, scan, tables, scratch, progress, usage=usage)
+    return min(COPIES * size, space.spare_bytes)
 
 
 def _measure(scratch: Path) -> Space:
     return measure(next(folder for folder in scratch.parents if exists(folder)))
 
 
-def _check_room(scratch: Path, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]) -> None:
-    """Raises DiskFull unless `size` bytes and the rebuilt rows fit twice: into the log, and into storage.
+def _check_room(
+    scratch: Path, usage: DiskUsage, size: int, rebuilt: Iterable[RowChunk], on_rows: Callable[[int], object]
+) -> None:
+    """Raises DiskFull unless `size` bytes and the rebuilt rows fit. A failure would free their tables and `scratch`.
 
-    A restore that fails midway leaves its log, which the history must keep. The files in `scratch` may also have other
-    tables and deleted rows, so if they seem too large, the rows are measured.
+    The files in `scratch` may also have other tables and deleted rows, so if they seem large, the rows are measured.
     """
-    space = _measure(scratch)
-    if space.fits_scratch(2 * (size + sum(file.stat().st_size for file in entries(scratch, "*.sst")))):
+    space, used = _measure(scratch), scratch_bytes(scratch)
+    if not missing_at_end(space, usage, size + used, freed=size + 2 * used):
         return
     rows = 0
     for chunk in rebuilt:
         size, rows = size + len(chunk.packed), rows + chunk.rows
         on_rows(rows)
-    if not space.fits_scratch(2 * size):
-        raise DiskFull(
-            f"The restored rows and their log need about {format_size(2 * size)} of disk space, but the server can "
-            f"spare only {format_size(space.spare_bytes)}.",
-            "Nothing was written. Free some space, enlarge the disk, or restore fewer tables.",
-        )
+    require_room(space, usage, size, freed=size + used)
 
 
 def _chunks_from_blocks(

@@ -1,6 +1,5 @@
 """Removes the keys and values of erased rows from the documents of restores and undos."""
 
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import Any, Final
 
@@ -21,6 +20,16 @@ from rewinddb.model.row_conditions import Condition, MovedRow
 from rewinddb.server.jobs.queue import ACTIVE
 
 ERASED: Final = "(erased)"  # in place of a key or value
+
+
+def pending_with_values(catalog: Catalog) -> set[tuple[str, str]]:
+    """Returns the table and ID of each unfinished job that selects by keys or values."""
+    restores = (one for one in RESTORES.all(catalog).values() if one.keys or one.where)
+    undos = (one for one in UNDOS.all(catalog).values() if one.keys or one.where or one.tags or one.value_json)
+    return {
+        *((RESTORES.name, one.id) for one in restores if one.state in ACTIVE),
+        *((UNDOS.name, one.id) for one in undos if one.state in ACTIVE),
+    }
 
 
 def scrub_jobs(
@@ -101,16 +110,18 @@ class _Erased:
         return [sample for sample in samples if not self.shows_erased(sample)]
 
     def scrub_where[JobT: (UndoJob, RestoreJob)](self, job: JobT, tables: Sequence[str]) -> JobT:
-        """Its values may be those of an erasure's own `where`, or erased keys."""
+        """On a covered table, any value may be an erased row's. On others, the erasure's own `where` is recognized."""
+        is_covered = bool(self.keys_in(tables))
 
         def scrubbed(text: str) -> str:
             one = Condition.parse(text)
             is_stand_in = any(key in keys for key in one.stand_in_keys() for _, _, keys in self._named if keys.digests)
-            has_key = any(self.has(json.loads(reading), tables) for reading in one.readings)
-            return f"{one.subject}={ERASED}" if is_stand_in or has_key else text
+            return f"{one.subject}={ERASED}" if is_covered or is_stand_in else text
 
         if job.where and job.state not in ACTIVE:
             job = replace(job, where=list(map(scrubbed, job.where)))
+        if job.overdue:
+            job = replace(job, overdue=self.without_erased(job.overdue))
         return replace(job, moved=self.without_erased(job.moved)) if job.moved else job
 
     def without_erased[RowT: (MovedRow, RefusedRow)](self, rows: Sequence[RowT]) -> list[RowT]:

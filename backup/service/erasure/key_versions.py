@@ -4,26 +4,28 @@
 shows, and finds those that have belonged to somebody else too.
 """
 
+import dataclasses
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from functools import partial
 from hashlib import blake2b
-from itertools import chain, compress, groupby, islice
+from itertools import compress, groupby, islice
 from operator import itemgetter
 from typing import Final
 
 from msgspec import Struct
 
+from rewinddb.backup.images.image_loading import Progress
 from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import SimpleHistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
-from rewinddb.backup.recovery.reading.row_versions import VersionReader
+from rewinddb.backup.recovery.reading.row_writes import row_writes
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.documents import replace
 from rewinddb.model.effect import decode_for_tables, row_changes
 from rewinddb.model.erasure import HIDDEN_KEY
-from rewinddb.model.row_conditions import Condition, Ownership, RowMatcher
+from rewinddb.model.row_conditions import Condition, Ownership, RowMatcher, SimilarValue
 from rewinddb.server.jobs.pipe import SimplePipe
 
 DIGEST_BYTES: Final = 16
@@ -46,12 +48,14 @@ class FoundKeys(Struct, frozen=True, kw_only=True):
     Attributes:
         keys: by the name of their group.
         seen: the conditions that some version has met, with the reading.
+        similar: the values that nearly meet one.
         has_field: by the name of each group with rows, whether those have the field of a condition.
         has_present: whether the history leads up to the present from a state with all tables.
     """
 
     keys: dict[str, set[bytes]]
     seen: set[tuple[Condition, str]]
+    similar: set[SimilarValue]
     has_field: dict[str, bool]
     has_present: bool
 
@@ -68,25 +72,25 @@ class KeyFinder:
 
     def __init__(self, request: FindKeys) -> None:
         self.found = FoundKeys(
-            keys={one.name: set() for one in request.groups}, seen=set(), has_field={}, has_present=True
+            keys={one.name: set() for one in request.groups}, seen=set(), similar=set(), has_field={}, has_present=True
         )
         self.matchers: dict[int, list[tuple[str, RowMatcher]]] = {}
         self._sampled: Counter[int] = Counter()
         for group in request.groups:
-            matcher = RowMatcher(request.conditions, group.name)
+            matcher = RowMatcher(request.conditions, group.name, similar=self.found.similar)
             for table_id in group.table_ids:
                 self.matchers.setdefault(table_id, []).append((group.name, matcher))
 
     def add(self, table_id: int, key: bytes, row: bytes) -> None:
         found = self.found
         for name, matcher in self.matchers[table_id]:
-            if matcher.may_match(row) and (matches := matcher.matches(row)):
+            if matches := matcher.matches(row):
                 found.keys[name].add(key)
                 found.seen.update(matches)
                 found.has_field[name] = True
             elif not found.has_field.get(name) and self._sampled[table_id] < SAMPLED_ROWS:
                 self._sampled[table_id] += 1
-                found.has_field[name] = matcher.has_field(row)
+                found.has_field[name] = matcher.covers(row)
 
     def add_all(self, table_id: int, rows: Sequence[tuple[bytes, bytes]]) -> None:
         """Like `add`. Once a table's fields are known, the rows that cannot match cost no bytecode."""
@@ -139,31 +143,48 @@ class CountVersions(SimpleHistoryRequest[CountedVersions], tag="count_versions",
 
 
 def count_versions(request: CountVersions, pipe: SimplePipe) -> CountedVersions:
-    history, scratch = request.source.open(), request.source.make_scratch()
+    """Reads the log once, however many groups there are."""
+    keys: dict[int, set[bytes]] = {}
+    matchers: dict[int, list[RowMatcher]] = {}
+    for group in request.groups:
+        matcher = RowMatcher(request.conditions, group.name)
+        for table_id in group.table_ids:
+            keys.setdefault(table_id, set()).update(group.keys)
+            matchers.setdefault(table_id, []).extend([matcher] if matcher.conditions else [])
     counts: Counter[tuple[int, bytes]] = Counter()
     of_others: set[tuple[int, bytes]] = set()
     last: dict[tuple[int, bytes], bytes | None] = {}
-    for span in _all_spans(history):
-        for group in request.groups:
-            keep, first = partial(_summary, RowMatcher(request.conditions, group.name)), span.base.log_index + 1
-            for row in VersionReader(
-                span, group.table_ids, first, group.keys, keep=keep, scratch=scratch, progress=pipe.step
-            ):
-                is_counted = span.base.is_whole_server or not counts[row[:2]]
-                for version in chain([row.before] if row.before else (), (write.row for write in row.writes)):
-                    if version is not None and len(version) > DIGEST_BYTES:
-                        of_others.add(row[:2])
-                    if is_counted:
-                        counts[row[:2]] += version not in (None, last.get(row[:2]))
-                        last[row[:2]] = version
+    history = dataclasses.replace(request.source.open(), progress=pipe.step)
+    with rejecting_malformed_effects():
+        for span in _all_spans(history):
+            for row, version in _summaries(span, keys, matchers, pipe.step):
+                if version is not None and len(version) > DIGEST_BYTES:
+                    of_others.add(row)
+                if span.base.is_whole_server or not counts[row]:
+                    counts[row] += version not in (None, last.get(row))
+                    last[row] = version
     return CountedVersions([(table_id, key, count) for (table_id, key), count in counts.items() if count], of_others)
+
+
+def _summaries(
+    span: HistorySpan, keys: Mapping[int, Set[bytes]], matchers: Mapping[int, Sequence[RowMatcher]], progress: Progress
+) -> Iterator[tuple[tuple[int, bytes], bytes | None]]:
+    """Yields the `_summary` of each version of the keys by (table ID, key), oldest first, or None for a deletion."""
+    for done, image in enumerate(images := [one for one in span.base.tables if one.table_id in keys]):
+        progress("rows", done, len(images))
+        found = span.rows.find(image, keys[image.table_id], partial(_summary, matchers[image.table_id]))
+        yield from (((image.table_id, key), version) for key, version in found.items())
+    if span.last_index > span.base.log_index and (all_keys := set[bytes]().union(*keys.values())):
+        for write in row_writes(span.entries(rows_of(keys.keys(), all_keys)), keys, all_keys):
+            if write.key in keys[write.table_id]:
+                yield (write.table_id, write.key), write.row and _summary(matchers[write.table_id], write.row)
 
 
 def _all_spans(history: History) -> list[HistorySpan]:
     return [*history.spans(), *(history.span_of(one) for one in history.backups if not one.is_whole_server)]
 
 
-def _summary(matcher: RowMatcher, row: bytes) -> bytes:
+def _summary(matchers: Sequence[RowMatcher], row: bytes) -> bytes:
     """A digest, with one more byte if the row is somebody else's."""
-    is_of_other = bool(matcher.conditions) and matcher.ownership(row) is Ownership.OTHER
+    is_of_other = any(Ownership.OTHER in matcher.ownership(row) for matcher in matchers)
     return blake2b(row, digest_size=DIGEST_BYTES).digest() + b"!" * is_of_other

@@ -87,6 +87,7 @@ class MemberErasures:
         self._branches = branches
         self._close_snapshots = close_snapshots
         self._state = MemberState()
+        self._listed = 0  # the length of the list when it was last read
         self._last_index = self._read_last_index()
         self._lock = DeferredLock()
         self._purge_lock = DeferredLock()
@@ -121,6 +122,8 @@ class MemberErasures:
 
     def list_changed(self) -> None:
         """Must be called as soon as the catalog may have a new erasure, before the next query runs."""
+        if len(self._server.documents.catalog().documents(ERASURE_LIST.name)) == self._listed:
+            return  # the list only grows, and this is called for each of an entry's erasures
         last_index = self._read_last_index()
         if last_index > self._last_index:
             self._last_index = last_index
@@ -167,4 +170,6 @@ class MemberErasures:
             raise
 
     def _read_last_index(self) -> int:
-        return max((one.log_index for one in self._server.documents.all(ERASURE_LIST).values()), default=0)
+        erasures = self._server.documents.all(ERASURE_LIST).values()
+        self._listed = len(erasures)
+        return max((one.log_index for one in erasures), default=0)

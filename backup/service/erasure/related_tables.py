@@ -8,6 +8,7 @@ import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import cached_property
 
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.erasure import Erasure, KeyDigests, keyed_digest
@@ -44,7 +45,8 @@ class TableGraph:
     """The tables of the past and present, and the copies between them.
 
     A family has the IDs of what users regard as one table: a restore in place or an undrop gives it a new ID,
-    unless it revives an earlier one.
+    unless it revives an earlier one. The erasure of a database plans each of its tables, so `cover` must not take time
+    for unrelated ones.
     """
 
     def __init__(self, records: Mapping[int, TableRecord], catalog: Catalog) -> None:
@@ -54,9 +56,12 @@ class TableGraph:
         self._families: dict[int, list[int]] = {}  # by each of its IDs; oldest first
         self._sources: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
         self._copies: dict[int, list[tuple[int, Source]]] = {table_id: [] for table_id in records}
+        self._by_name: dict[str, list[int]] = {}  # under all their names
         by_uuid: dict[str, int] = {}
         restores: dict[int, list[TableRecord]] = {}  # the tables of each restore, by the log index before its end
         for record in records.values():
+            for name in {record.name, *record.names}:
+                self._by_name.setdefault(name, []).append(record.table_id)
             if record.sources and record.sources[0].keys is None:
                 restores.setdefault(record.sources[0].copied_after, []).append(record)
         continued: dict[int, list[int]] = {}
@@ -115,7 +120,7 @@ class TableGraph:
     def cover(self, name: str, keys: KeyDigests, with_copies: bool) -> list[Coverage]:
         """Plans an erasure. Keys that went to different tables are planned apart. Raises BadSetting."""
         named = self._last_named(name)
-        namesakes = [table_id for table_id, record in self.records.items() if name in record.names]
+        namesakes = self._by_name.get(name, [])
         if not named:
             hint = f"It was renamed to {self.latest(max(namesakes)).name}." if namesakes else ""
             raise BadSetting(f"There is no table {name}, and none was dropped in the available history.", hint)
@@ -175,7 +180,7 @@ class TableGraph:
             dropped = self._sources_of(named_here, carries, covered)[0] - spared
             covered = dict.fromkeys(dropped, Relation.SOURCE) | covered
             others = self._connected(covered, carries) | spared
-            others |= self._members(one for one, record in self.records.items() if erasure.name in record.names)
+            others |= self._members(self._by_name.get(erasure.name, ()))
             planned.append(Coverage(part, primary_key, covered, dict.fromkeys(others - {*covered}, Relation.RELATIVE)))
         return planned
 
@@ -191,15 +196,34 @@ class TableGraph:
     def replaced_uuids(self, coverage: Coverage) -> tuple[str, ...]:
         """Returns the UUIDs of the tables that earlier releases replaced by the named one, and that have no record."""
         own = {self.records[one].uuid for one, relation in coverage.covered.items() if relation is Relation.OWN}
-        unknown = self._catalog.documents(DROPPED_GRANTS.name).keys() - {one.uuid for one in self.records.values()}
-        return tuple(sorted(uuid for uuid in unknown if latest_successor(self._catalog, uuid) in own))
+        return tuple(sorted(uuid for successor in own for uuid in self._unrecorded.get(successor, ())))
+
+    def live_named(self, name: str) -> set[int]:
+        return {one for one in self._by_name.get(name, ()) if one in self.live and self.records[one].name == name}
+
+    @cached_property
+    def _unrecorded(self) -> dict[str, list[str]]:
+        """The UUIDs of the dropped tables without a record, by that of their latest successor."""
+        found: dict[str, list[str]] = {}
+        for uuid in self._catalog.documents(DROPPED_GRANTS.name).keys() - {one.uuid for one in self.records.values()}:
+            found.setdefault(latest_successor(self._catalog, uuid), []).append(uuid)
+        return found
+
+    @cached_property
+    def _sources_with_keys(self) -> list[Source]:
+        return [source for record in self.records.values() for source in record.sources if source.keys]
+
+    @cached_property
+    def _untraced(self) -> list[TableRecord]:
+        return [record for record in self.records.values() if record.provenance is not Provenance.RECORDED]
 
     def _matching(self, tables: Iterable[tuple[int, str]]) -> set[int]:
         """A branch gives its own tables the IDs that its server gives to others."""
         return {one for one, uuid in tables if one in self.records and self.records[one].uuid == uuid}
 
     def _last_named(self, name: str) -> list[int]:
-        return [one for one, record in self.records.items() if record.name == name and self._families[one][-1] == one]
+        named = self._by_name.get(name, ())
+        return [one for one in named if self.records[one].name == name and self._families[one][-1] == one]
 
     def _members(self, table_ids: Iterable[int], primary_key: str | None = None) -> set[int]:
         """Returns the families of the tables, without the members that have another primary key."""
@@ -210,7 +234,7 @@ class TableGraph:
     def _divide(self, keys: KeyDigests) -> Iterator[tuple[KeyDigests, Carries]]:
         """Groups the keys by the restores of single rows that copied them."""
         copied: dict[str, set[int]] = {digest: set() for digest in keys.digests}  # digest -> `id` of each source
-        for source in (source for record in self.records.values() for source in record.sources):
+        for source in self._sources_with_keys:
             for key in source.keys or ():
                 if (digest := keyed_digest(keys.secret, bytes.fromhex(key))) in copied:
                     copied[digest].add(id(source))
@@ -275,7 +299,8 @@ class TableGraph:
         """Yields the tables between which and the covered ones an earlier release may have copied rows unrecorded."""
         untraced = [one for one in covered if self.records[one].provenance is not Provenance.RECORDED]
         first, last_untraced = min(covered, default=0), max(untraced, default=0)  # a copy has the greater ID
-        for table_id, record in self.records.items():
+        for record in self.records.values() if untraced else self._untraced:
+            table_id = record.table_id
             may_be_copy = record.provenance is Provenance.UNKNOWN_SOURCE or (
                 record.provenance is Provenance.UNKNOWN_CREATION and table_id > first
             )

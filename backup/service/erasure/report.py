@@ -92,10 +92,9 @@ class Findings:
         """Joins the IDs that a table has had under one name."""
         covered = {table_id: relation for one in self._planned for table_id, relation in one.covered.items()}
         joined: dict[tuple[bool, bool, str], list[int]] = {}
-        other_names = {self._graph.records[table_id].name for table_id in self._graph.live - covered.keys()}
         for table_id, relation in covered.items():
             name = self._graph.records[table_id].name
-            if relation is Relation.OWN and name in other_names:
+            if relation is Relation.OWN and self._graph.live_named(name) - covered.keys():
                 name = self._graph.latest(table_id).name
             joined.setdefault((relation is Relation.COPY, relation is Relation.SOURCE, name), []).append(table_id)
         return [

@@ -14,7 +14,7 @@ from rewinddb.model.documents import Collection, Document
 from rewinddb.model.features import ERASURE
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.repair_selection import RepairSelection
-from rewinddb.model.row_conditions import MovedRow
+from rewinddb.model.row_conditions import MovedRow, SimilarValue
 from rewinddb.reql.context.permissions import ADMIN
 from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.queue import JobQueue, RepairJob
@@ -58,7 +58,7 @@ class ErasureJob(RepairJob, frozen=True, kw_only=True):
         versions: for each key of the request, the versions that it had in all `tables`.
         not_there, erased_before: the positions of the keys that had no row, and that an earlier erasure covered.
         where: the fields of its conditions. `table` may then be a database, and there is nothing for each key.
-        moved, moved_rows, uncovered: as for a restore.
+        moved, moved_rows, uncovered, similar: as for a restore.
         lost_since: for a purge, the start of the recovery window that it deletes.
     """
 
@@ -81,6 +81,7 @@ class ErasureJob(RepairJob, frozen=True, kw_only=True):
     moved: list[MovedRow] | UnsetType = UNSET
     moved_rows: int | UnsetType = UNSET
     uncovered: list[str] | UnsetType = UNSET
+    similar: list[SimilarValue] | UnsetType = UNSET
 
     def describe_failure(self, reason: str) -> str:
         if self.where and self.log_index is not None:  # it may take several entries

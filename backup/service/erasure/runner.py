@@ -20,6 +20,7 @@ from rewinddb.backup.service.documents import VAULTS, VaultDocument
 from rewinddb.backup.service.erasure import remains
 from rewinddb.backup.service.erasure.delivery import ListDelivery
 from rewinddb.backup.service.erasure.eraser import Eraser, PlannedErasure
+from rewinddb.backup.service.erasure.job_rows import pending_with_values
 from rewinddb.backup.service.erasure.local_purge import required_bytes
 from rewinddb.backup.service.erasure.member import MemberErasures, MemberState
 from rewinddb.backup.service.erasure.past_tables import PastTables
@@ -116,6 +117,7 @@ class ErasureRunner:
                 await backups.replicated.delete_rows(job, dict.fromkeys(covered, ()))
             return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
         job.row = replace(job.row, phase="waiting for restores and undos")
+        await self._wait_for_earlier_repairs(job)
         async with self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled):
             _, named = await self._preview(job, past, parts, counted, lambda vault: True)  # they may have made copies
             if row.purge:
@@ -132,6 +134,13 @@ class ErasureRunner:
             job.row = replace(job.row, remains=[*self._remains(), *self._remains_at_source(covered)])
             raise
         return replace(job.row, phase=None)
+
+    async def _wait_for_earlier_repairs(self, job: Job[ErasureJob]) -> None:
+        """A queued job needs its keys and values, so the erasure can remove them from its row only once it has run."""
+        earlier = pending_with_values(self._documents.catalog())
+        while earlier and (earlier := earlier & pending_with_values(self._documents.catalog())):
+            job.check_cancelled()
+            await self._backups.context.sleeper.sleep(POLL_S)
 
     async def _commit(
         self,
@@ -195,7 +204,8 @@ class ErasureRunner:
         return []
 
     def _cover(self, row: ErasureJob, name: str, keys: Sequence[bytes], graph: TableGraph) -> list[Coverage]:
-        earlier = next(iter(self._documents.all(ERASURE_LIST).values()), None)
+        earlier_ids = self._documents.catalog().documents(ERASURE_LIST.name)
+        earlier = self._documents.get(ERASURE_LIST, next(iter(earlier_ids), ""))
         secret = self._new_secret if earlier is None else earlier.keys.secret  # one hash per row
         digests = KeyDigests.of(secret, keys)
         return graph.cover_dropped(name, digests) if row.dropped else graph.cover(name, digests, row.copies)
@@ -230,10 +240,11 @@ class ErasureRunner:
         graph = TableGraph(past.records(data.catalog), data.catalog)
         earlier = ErasureList(self._documents.all(ERASURE_LIST).values())
         covered, named, reports = set[int](), set[int](), list[ErasureJob]()
+        proxied = self._proxied()
         for name, keys in (item for part in parts for item in part.items()):
             planned = self._cover(row, name, keys, graph)
-            covered.update(*(coverage.covered for coverage in planned))
-            for reason in filter(None, map(data.admission.read_only.get, covered - self._proxied().keys())):
+            covered.update(table_ids := [one for coverage in planned for one in coverage.covered])
+            for reason in filter(None, (data.admission.read_only.get(one) for one in table_ids if one not in proxied)):
                 raise RewindError(reason)
             searched = set[int]().union(*(chain(coverage.covered, coverage.spared) for coverage in planned))
             if keys and not row.where and (new := searched - counted.table_ids):

@@ -27,15 +27,19 @@ from rewinddb.model.row_conditions import (
     MovedRow,
     Ownership,
     RowMatcher,
+    SimilarValue,
     choose_readings,
     describe_moved,
+    describe_similar,
     describe_uncovered,
+    describe_unmatched,
 )
 from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.queue import Job
 
 ENTRY_KEYS: Final = 10_000  # that one log entry erases
 SCAN_ROWS: Final = 500
+SCOPE: Final = "in the history of the selected tables"
 IN_COPIES: Final = ", in that table, a copy of it or an earlier one with its name"
 
 NamedKeys = Mapping[str, Sequence[bytes]]
@@ -55,7 +59,8 @@ class SelectedRows:
         self.errors: list[str] = []
         self._server = server
         self._eraser = eraser
-        self._conditions = tuple(conditions)
+        self._given = self._conditions = tuple(conditions)
+        self._similar: list[SimilarValue] = []
         self._recent = RecentEntries(server.replica, server.replica.applied_index)
         self._groups: dict[str, KeyGroup] = {}
         self._moved: dict[tuple[str, bytes], None] = {}
@@ -72,6 +77,7 @@ class SelectedRows:
         results, unread = await job.wait_for(self._eraser.read_history(request, skips))
         if not any(one.has_present for one in results):
             results.append(await self._server.fibers.run_task(lambda: self._find_live(request)))
+        self._similar = sorted({one for found in results for one in found.similar})
         self._choose_readings({one for found in results for one in found.seen})
         has_field = {
             one.name: [found.has_field[one.name] for found in results if one.name in found.has_field] for one in groups
@@ -84,8 +90,12 @@ class SelectedRows:
         counted, uncounted = await job.wait_for(self._eraser.read_history(counting, skips))
         self.errors = [*dict.fromkeys(one.message for one in (*unread, *uncounted))]
         self.versions = {(table_id, key): n for one in counted for table_id, key, n in one.counts}
-        for table_id, key in sorted({row for one in counted for row in one.of_others}):
-            self._moved |= {(one.name, key): None for one in groups if table_id in one.table_ids and key in one.keys}
+        of_others: dict[int, set[bytes]] = {}
+        for table_id, key in (row for one in counted for row in one.of_others):
+            of_others.setdefault(table_id, set()).add(key)
+        for group in groups:
+            keys = set[bytes]().union(*(of_others.get(table_id, ()) for table_id in group.table_ids))
+            self._moved |= {(group.name, key): None for key in sorted(keys & group.keys)}
         return await self._server.fibers.run_task(self._divide)
 
     def _choose_readings(self, seen: set[tuple[Condition, str]]) -> None:
@@ -95,7 +105,7 @@ class SelectedRows:
             if not any((one, reading) in seen for reading in one.readings):
                 keys = zip(one.readings, one.stand_in_keys(), strict=True)
                 seen.update((one, reading) for reading, key in keys if any(key in digests for digests in earlier))
-        self._conditions = tuple(choose_readings(self._conditions, seen, "in the history of the selected tables"))
+        self._conditions = tuple(choose_readings(self._conditions, seen, SCOPE, self._similar))
 
     def _find_live(self, request: FindKeys) -> FoundKeys:
         """For a server that has no checkpoint yet. Runs in a fiber."""
@@ -120,7 +130,7 @@ class SelectedRows:
             parts[-1] = self.without_moved(parts[-1])
             parts += [{}] * (len(some) == ENTRY_KEYS)
             self._server.fibers.maybe_yield()
-        name = next(iter(parts[-1] or self._groups))
+        name = min(parts[-1] or self._groups, key=set(self._uncovered).__contains__)
         parts[-1].setdefault(name, []).extend(key for one in self._conditions for key in one.stand_in_keys())
         return list(parts)
 
@@ -131,7 +141,7 @@ class SelectedRows:
             matcher = RowMatcher(self._conditions, name)
             for table_id in self._groups[name].table_ids & data.catalog.tables.keys():
                 owners = zip(keys, map(matcher.ownership, data.get_pending_many(table_id, keys)), strict=True)
-                self._moved |= {(name, key): None for key, owner in owners if owner is Ownership.OTHER}
+                self._moved |= {(name, key): None for key, owner in owners if Ownership.OTHER in owner}
             if kept := [key for key in keys if (name, key) not in self._moved]:
                 left[name] = kept
         return left
@@ -139,14 +149,18 @@ class SelectedRows:
     def describe(self, row: ErasureJob) -> ErasureJob:
         """Adds what it leaves alone to the job's row."""
         moved = [MovedRow(name, key_from_bytes(key)) for name, key in islice(self._moved, MAX_LISTED_MOVED)]
+        warnings = [*row.warnings, *describe_uncovered(self._uncovered), *describe_similar(self._similar, self._given)]
+        omissions = describe_unmatched(self._given, self._conditions, SCOPE)
+        omissions += describe_moved(len(self._moved), "rewinddb erase DB.TABLE KEY", IN_COPIES)
         return replace(
             row,
             key_count=sum(len(group.keys) for group in self._groups.values()) - len(self._moved),
             moved=moved or UNSET,
             moved_rows=len(self._moved) or UNSET,
             uncovered=self._uncovered or UNSET,
-            warnings=[*dict.fromkeys([*row.warnings, *describe_uncovered(self._uncovered)])],
-            incomplete=describe_moved(len(self._moved), "rewinddb erase DB.TABLE KEY", IN_COPIES) or UNSET,
+            similar=self._similar or UNSET,
+            warnings=[*dict.fromkeys(warnings)],
+            incomplete=omissions or UNSET,
         )
 
     def describe_late_rows(self, last_index: int) -> list[str]:

@@ -9,7 +9,6 @@ from msgspec import UNSET
 
 from rewinddb.backup.recovery.queries.restore_jobs import PresentState, RewritePlan, TablesRead
 from rewinddb.backup.service.recent_writes import RecentEntries
-from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import RestoreJob, TableToRestore, restore_origin
 from rewinddb.backup.service.restore.reuse import MustCopy
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
@@ -17,17 +16,29 @@ from rewinddb.backup.service.restore.row_rewrite import NeedsCopy, RewrittenTabl
 from rewinddb.backup.service.table_successors import successors
 from rewinddb.model.documents import replace
 from rewinddb.model.errors import RewindError
-from rewinddb.model.row_conditions import RowMatcher, describe_dropped, describe_uncovered, parse_conditions
+from rewinddb.model.row_conditions import (
+    RowMatcher,
+    SimilarValue,
+    describe_dropped,
+    describe_uncovered,
+    parse_conditions,
+)
 from rewinddb.server.jobs.queue import Job
 
 SCAN_ROWS: Final = 500
 
 
 class InPlace:
-    """Holds the present rows from before the worker starts. It must be closed."""
+    """Holds the present rows from before the worker starts. It must be closed.
+
+    `similar` receives the worker's `SimilarFound`.
+    """
 
     def __init__(self, ports: RestorePorts, job: Job[RestoreJob]) -> None:
         data, catalog = ports.data, ports.data.catalog
+        if job.row.query and not job.row.selected:
+            raise RewindError("An earlier release began this restore, and did not record how to resume it.")
+        self.similar: list[SimilarValue] = []
         self._ports = ports
         self._job = job
         self._view = data.view()
@@ -39,6 +50,7 @@ class InPlace:
             },
             max_rows=data.transactions.limits.rows,
             where=parse_conditions(job.row.where or ()),
+            resumed=job.row.selected if job.row.query and job.row.selected else None,
         )
 
     def close(self) -> None:
@@ -51,10 +63,11 @@ class InPlace:
         targets: Sequence[TableToRestore],
         receiver: RowReceiver[TablesRead],
         check_whole_tables: Callable[[], None],
+        now_ms: int,
     ) -> RestoreJob:
         """Continues from `row`, and returns the job's final row. Raises MustCopy."""
         data, job, requested = self._ports.data, self._job, self._job.row
-        tables = dict(self._tables(plan, targets))
+        tables = dict(self._tables(plan))
 
         def check() -> None:
             job.check_cancelled()
@@ -78,6 +91,8 @@ class InPlace:
             job=job,
             query=restore_origin(row, targets),
             check=check,
+            similar=self.similar,
+            now_ms=now_ms,
         )
         try:
             row = await receiver.write(rewrite.run)
@@ -88,36 +103,36 @@ class InPlace:
             job.row = requested
             raise MustCopy({}, error.message) from error
         if row.dry_run:
-            history = self._ports.history
-            return replace(row, disk_bytes=require_room(history.scratch_dir, history.disk_usage, rewrite.size))
+            return replace(row, disk_bytes=receiver.foresee_room(rewrite.size))
         return row
 
-    def _tables(self, plan: RewritePlan, targets: Sequence[TableToRestore]) -> Iterator[tuple[int, RewrittenTable]]:
-        for source in (target.source for target in targets if target.source.table_id in plan.present_ids):
-            table_id, name, _ = self.present.successors[source.uuid]
-            matcher = RowMatcher(plan.conditions, str(source.name), name) if plan.conditions else None
+    def _tables(self, plan: RewritePlan) -> Iterator[tuple[int, RewrittenTable]]:
+        matchers = plan.selected.matchers(self.present.where) if self.present.where else {}
+        for table in plan.selected.tables:
+            (source, name), matcher = table.names, matchers.get(table.table_id)
             if matcher is None or matcher.conditions:
-                yield source.table_id, RewrittenTable(table_id, name, str(source.name), matcher)
+                yield table.table_id, RewrittenTable(table.present_id, name, source, matcher)
 
     def _with_coverage(
         self, row: RestoreJob, plan: RewritePlan, targets: Sequence[TableToRestore], names: Sequence[str]
     ) -> RestoreJob:
         """Says which tables the conditions of `where` reach. Runs in a fiber."""
-        gone = [str(one.source.name) for one in targets if one.source.table_id not in plan.present_ids]
-        catalog, ids = self._ports.data.catalog, set(plan.present_ids.values())
+        present_ids, conditions = plan.present_ids, plan.selected.conditions(self.present.where)
+        gone = [str(one.source.name) for one in targets if one.source.table_id not in present_ids]
+        catalog, ids = self._ports.data.catalog, set(present_ids.values())
         in_databases = (one for one in catalog.tables.values() if catalog.database_name(one) in row.databases)
         newer = sorted((catalog.name_of(one), one.table_id) for one in in_databases if one.table_id not in ids)
-        kept = (one.source for one in targets if str(one.source.name) not in gone)
-        present = {str(one.name): self.present.successors[one.uuid][1] for one in kept}
-        uncovered = sorted({*plan.uncovered, *(name for name in present.values() if name not in names)})
+        present = {one.names[0]: one.names[-1] for one in plan.selected.tables}
+        uncovered = sorted({*plan.uncovered, *{*present.values()}.difference(names)})
         renamed = [
             f"The table that was {old} at the target is {new} now." for old, new in present.items() if old != new
         ]
-        later = [name for name, table_id in newer if self._has_match(table_id, RowMatcher(plan.conditions, name))]
-        omissions = [*map(describe_dropped, gone), *(_describe_later(name, row) for name in later)]
+        later = [name for name, table_id in newer if self._has_match(table_id, RowMatcher(conditions, name))]
+        omissions = [*plan.unmatched, *map(describe_dropped, gone), *(_describe_later(name, row) for name in later)]
         return replace(
             row,
             restored=[name for name in names if name not in uncovered],
+            selected=plan.selected,
             uncovered=uncovered or UNSET,
             warnings=[*(row.warnings or ()), *renamed, *describe_uncovered(uncovered)],
             incomplete=[*(row.incomplete or ()), *omissions] or UNSET,

@@ -6,44 +6,13 @@ remains if it fails, and so do the rows of an undo. What remains must fit above 
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
+from rewinddb.backup.recovery.restore.disk_room import COPIES, SMALL_BYTES, missing_bytes, require_room
 from rewinddb.model.errors import DiskFull
 from rewinddb.model.formatting import format_size
-from rewinddb.server.data.disk_space import SMALL_JOB_DIVISOR, Space, measure
+from rewinddb.server.data.disk_space import SMALL_JOB_DIVISOR, measure
 from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.data.scratch_files import Claim, scratch_bytes
-
-COPIES: Final = 2  # a row is in the log and in storage
-MAX_PENDING_BYTES: Final = 16 << 20  # of rows that are proposed, but not written yet
-SMALL_BYTES: Final = 1 << 20  # a repair of this size is no more than an ordinary write
-
-
-def missing_bytes(space: Space, usage: DiskUsage, size: int, written: int, freed: int) -> int:
-    """Returns the space that is lacking for `size` more bytes of rows, after a job has `written` some.
-
-    `freed` is what the disk regains if the job fails now.
-    """
-    levels, total = space.levels, written + size
-    if not space.disk_bytes:
-        return 0
-    if space.free_bytes + COPIES * written < levels.nearly_full and total <= space.free_bytes // SMALL_JOB_DIVISOR:
-        return 0  # no history was left to lose
-    # See `Space.history_bytes`. The present log joins the history once it is released.
-    floor = min(levels.history, levels.nearly_full + usage.history_bytes + usage.log_bytes + written)
-    pending = min(written, MAX_PENDING_BYTES) + COPIES * size
-    return max(0, pending + max(floor - freed, levels.reserve) - space.free_bytes - usage.routine_bytes)
-
-
-def require_room(folder: Path, usage: DiskUsage, size: int) -> int:
-    """Returns the space that `size` bytes of rows and their log need. Raises DiskFull if that would cost history."""
-    if size > SMALL_BYTES and (missing := missing_bytes(measure(folder), usage, size, 0, 0)):
-        raise DiskFull(
-            f"The rows and their log need about {format_size(COPIES * size)} of disk space, which is "
-            f"{format_size(missing)} more than the server can spare without deleting history.",
-            "Free some space, enlarge the disk, or select fewer rows.",
-        )
-    return COPIES * size
 
 
 class JobSpace:
@@ -82,6 +51,14 @@ class JobSpace:
         self._claim = self._claim or Claim(self._scratch.parent)
         # The kept tables of routine drops go first, which a disk that seems to have room would prevent.
         self._claim.resize(0 if usage.routine_bytes else min(COPIES * self._written, space.levels.warning))
+
+    def count(self, size: int) -> None:
+        """Like `take`, for a preview."""
+        self._written += size
+
+    def foresee(self, size: int) -> int:
+        """Ends a preview that would write `size` bytes of rows. Returns the space for them, or raises DiskFull."""
+        return require_room(measure(self._scratch.parent), self._usage(), size, counted=self._written)
 
     def close(self) -> None:
         if self._claim is not None:

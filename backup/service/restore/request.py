@@ -24,7 +24,8 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.formatting import format_time, plural
 from rewinddb.model.origin import WritingQuery
 from rewinddb.model.pacing import MaybeYield, never_yield
-from rewinddb.model.row_conditions import MovedRow, parse_conditions
+from rewinddb.model.repair_selection import ResolvedSelection
+from rewinddb.model.row_conditions import MovedRow, SimilarValue, parse_conditions
 from rewinddb.model.selection import NAME, SYSTEM_DATABASE, Renames, TableName, parse_name
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.reql.context.permissions import ADMIN
@@ -75,7 +76,9 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
         keys: restore only these documents of a single table.
         where: restore only the rows that meet one of these conditions.
         rewritten: only the rows that differ are written (`row_rewrite`), by the query with the ID `query`.
-        moved, moved_rows, refused, refused_rows: the first of the rows that `where` leaves alone, and their numbers.
+        moved, refused, overdue: the first of the rows that `where` leaves alone; `moved_rows` and so on count them.
+        similar: the values that nearly meet a condition.
+        selected: what it resumes from, until it has succeeded.
         uncovered: the tables for which `where` has no condition on a field of their rows.
         moment: the time of the last entry at the target.
         plan, lines: the restore plan as JSON and, for a dry run, as text.
@@ -122,7 +125,11 @@ class RestoreJob(RepairJob, frozen=True, kw_only=True, rename={"renames": "as"})
     moved_rows: int | UnsetType = UNSET
     refused: list[RefusedRow] | UnsetType = UNSET
     refused_rows: int | UnsetType = UNSET
+    overdue: list[MovedRow] | UnsetType = UNSET
+    overdue_rows: int | UnsetType = UNSET
     uncovered: list[str] | UnsetType = UNSET
+    similar: list[SimilarValue] | UnsetType = UNSET
+    selected: ResolvedSelection | UnsetType = UNSET
 
     @property
     def is_resumable(self) -> bool:

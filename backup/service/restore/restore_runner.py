@@ -26,6 +26,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import (
     PastDocument,
     ReadTables,
     RowsCounted,
+    SimilarFound,
     TablesFound,
     TablesRead,
 )
@@ -214,13 +215,17 @@ class RestoreRunner:
         remote = row if row.into else row.without_progress()  # the part that the proxied cluster has received
         writes_tables = not row.dry_run and row.keys is None
         present = in_place.present if in_place else None
-        request = replace(_read_request(row, source, scratch, stored, built), present=present)
+        request = replace(
+            _read_request(row, source, scratch, stored, built), present=present, disk_usage=ports.history.disk_usage
+        )
         progress = _RestoreProgress(job, may_rewrite=in_place is not None)
         self._staged = NOTHING_STAGED
 
         def on_event(event: Event) -> None:
             if isinstance(event, EntriesStaged):
                 self._staged = event
+            elif isinstance(event, SimilarFound) and in_place is not None:
+                in_place.similar += event.values
             progress.on_event(event)
 
         receiver: RowReceiver[TablesRead] = RowReceiver(
@@ -230,7 +235,7 @@ class RestoreRunner:
             found = await receiver.start(request, TablesFound, is_watched=row.keys is None)
             targets = await self._ports.in_fiber(partial(validate_tables, row, found.tables, catalog, maybe_yield))
             if in_place is not None and found.rewrite is not None:
-                row = await self._rewrite(in_place, row, found, warnings, targets, stored, receiver)
+                row = await self._rewrite(in_place, row, found, warnings, targets, stored, receiver, source.now_ms)
                 return _Attempt(row, found, found.rewrite.read, targets, source)
             tables, stored = None, stored.only(found.stored)
             await self._ports.in_fiber(partial(stored.check, catalog.snapshot(), targets, maybe_yield))
@@ -269,7 +274,7 @@ class RestoreRunner:
                     *await self._ports.in_fiber(partial(list[str], notices)),
                 ],
                 not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
-                incomplete=[*(remote.incomplete or ()), *found.incomplete, *read.shortage] or UNSET,
+                incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
                 phase=None,
             )
             if tables is not None:
@@ -288,6 +293,7 @@ class RestoreRunner:
         targets: Sequence[TableToRestore],
         stored: StoredTables,
         receiver: RowReceiver[TablesRead],
+        now_ms: int,
     ) -> RestoreJob:
         assert found.rewrite is not None
         _require_proved(found, targets)
@@ -297,9 +303,11 @@ class RestoreRunner:
             stored = stored.only([target.source.table_id for target in targets])
             row = await self._ports.in_fiber(partial(self._with_stored, row, targets, stored))
         data, maybe_yield = self._data, self._ports.fibers.maybe_yield
-        return await in_place.rewrite(
-            row, found.rewrite, targets, receiver, lambda: stored.check(data.catalog.snapshot(), targets, maybe_yield)
-        )
+
+        def check_whole_tables() -> None:
+            stored.check(data.catalog.snapshot(), targets, maybe_yield)
+
+        return await in_place.rewrite(row, found.rewrite, targets, receiver, check_whole_tables, now_ms)
 
     def _check_room(self) -> None:
         """Also ends the pause of compactions when level 0 is half full."""

@@ -124,9 +124,15 @@ class RowReceiver[ResultT]:
     def next_chunk(self) -> ReceivedChunk | None:
         """`ChunkQueue.next_chunk`, but raises DiskFull if writing the rows would cost history."""
         chunk = self._rows.next_chunk()
-        if chunk is not None and not self.job.row.dry_run:
+        if chunk is not None and self.job.row.dry_run:
+            self._space.count(len(chunk.packed) or chunk.row_bytes)
+        elif chunk is not None:
             self._wait_for_room(chunk)
         return chunk
+
+    def foresee_room(self, size: int) -> int:
+        """See `JobSpace.foresee`."""
+        return self._space.foresee(size)
 
     def _wait_for_room(self, chunk: ReceivedChunk) -> None:
         """A compaction takes space until it has ended, so only a shortage that lasts fails the job."""

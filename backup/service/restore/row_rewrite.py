@@ -8,7 +8,10 @@ The tables keep their IDs and their changefeeds. The rows are written by a query
 
 Invariant: rows that fit into one atomic write appear at once, in the entry that reports the job as successful, and no
 earlier write to them remains. More rows of whole tables are left to a copy. More rows of `where` are written in
-batches, which can be repeated after an interruption, since a row that has been restored no longer differs.
+batches. After an interruption they continue from the job's `selected`, without the rows that have been restored.
+
+A restore of whole tables pauses their expiry. One with `where` must not affect the other rows, so it leaves out those
+that the expiry would delete again.
 """
 
 from collections import Counter
@@ -35,13 +38,24 @@ from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import plural
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.origin import QueryId, WritingQuery
-from rewinddb.model.row_conditions import MAX_LISTED_MOVED, MovedRow, Ownership, RowMatcher, describe_moved
+from rewinddb.model.row_conditions import (
+    MAX_LISTED_MOVED,
+    MovedRow,
+    Ownership,
+    RowMatcher,
+    SimilarValue,
+    describe_moved,
+    describe_overdue,
+    describe_similar,
+    parse_conditions,
+)
 from rewinddb.model.table_definition import TableDefinition, pause_effects, paused_notice
 from rewinddb.reql.context.data import Data, RowReader
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import Refusals
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.attempt import Attempt
+from rewinddb.server.data.expiry import overdue_test
 from rewinddb.server.jobs.queue import Job
 
 MAX_REFUSED_BYTES: Final = 64 << 20  # of the rows that wait for a unique key
@@ -71,6 +85,7 @@ class _Changes:
     table: RewrittenTable
     rows: dict[bytes, tuple[bytes | None, bytes | None]] = field(default_factory=dict)
     moved: list[bytes] = field(default_factory=list)
+    overdue: list[bytes] = field(default_factory=list)
     refused: Refusals = field(default_factory=dict)
 
 
@@ -82,6 +97,8 @@ class RowRewrite:
         view, recent: see the module.
         take: waits for the next chunk; returns None at the end.
         check: raises if the tables can no longer be restored in this way.
+        similar: is complete once the chunks have ended.
+        now_ms: the time up to which rows are overdue.
     """
 
     def __init__(
@@ -96,6 +113,8 @@ class RowRewrite:
         job: Job[RestoreJob],
         query: WritingQuery,
         check: Callable[[], None],
+        similar: Sequence[SimilarValue],
+        now_ms: int,
     ) -> None:
         self._data = data
         self._fibers = fibers
@@ -106,6 +125,8 @@ class RowRewrite:
         self._job = job
         self._query = query
         self._check = check
+        self._similar = similar
+        self._now_ms = now_ms
         self._is_whole = not job.row.where
         self._rows: dict[int, Rows] = {table_id: {} for table_id in self._tables}  # not written yet
         self._recent_keys: dict[int, set[bytes]] = {table_id: set() for table_id in self._tables}
@@ -115,7 +136,8 @@ class RowRewrite:
 
     def run(self) -> RestoreJob:
         """Returns the job's final row. Raises NeedsCopy."""
-        self._job.row = replace(self._job.row, moved=UNSET, moved_rows=UNSET, refused=UNSET, refused_rows=UNSET)
+        row = replace(self._job.row, moved=UNSET, moved_rows=UNSET, refused=UNSET, refused_rows=UNSET)
+        self._job.row = replace(row, overdue=UNSET, overdue_rows=UNSET)  # each attempt sees these rows again
         if self._job.row.query is not UNSET:  # an earlier attempt has written batches
             self._query.began(*QueryId.parse(self._job.row.query)[:2])
         else:
@@ -215,20 +237,18 @@ class RowRewrite:
         taken = [(self._tables[table_id], rows) for table_id, rows in self._rows.items()]
         waiting: dict[int, Rows] = {table_id: {} for table_id in self._tables}
         freed: set[int] = set()  # hashes of the rows that a dry run would have changed in tables with unique keys
-        previewed, size = list[_Changes](), 0
+        size = 0
         for table, rows in chain(_divided(taken), self._chunks):
             changes = self._write_batch(table, rows, is_last_try=size > MAX_REFUSED_BYTES)
             if size <= MAX_REFUSED_BYTES:
                 waiting[table.table_id] |= (refused := {key: rows[key] for key in changes.refused})
                 size += sum(map(len, refused.values()))
-            if self._job.row.dry_run:
-                previewed = self._expiring([*previewed, changes])
-                if TableDefinition.of(self._data.catalog.tables[table.table_id]).unique_indexes:
-                    freed.update(hash((table.table_id, key)) for key in changes.rows)
+            if self._job.row.dry_run and TableDefinition.of(self._data.catalog.tables[table.table_id]).unique_indexes:
+                freed.update(hash((table.table_id, key)) for key in changes.rows)
         for table_id, rows in waiting.items():
             if rows:
                 self._write_batch(self._tables[table_id], rows, is_last_try=True, freed=freed)
-        return self._final(self._job.row, previewed)
+        return self._final(self._job.row)
 
     def _write_batch(
         self, table: RewrittenTable, rows: Rows, *, is_last_try: bool, freed: Container[int] = ()
@@ -241,10 +261,11 @@ class RowRewrite:
                     data.previewing(table.table_id) if job.row.dry_run else data.writing(table.table_id, self._query)
                 )
                 changes = self._plan(data, table, rows, lambda: None, freed)
-                if not job.row.dry_run and changes.rows and (job.row.query is UNSET or self._expiring([changes])):
+                if not job.row.dry_run and changes.rows and job.row.query is UNSET:
                     self._begin([changes])
                     continue
-                row = self._counted(job.row, [changes if is_last_try else _Changes(table, changes.rows, changes.moved)])
+                counted = changes if is_last_try else _Changes(table, changes.rows, changes.moved, changes.overdue)
+                row = self._counted(job.row, [counted])
                 if changes.rows and not job.row.dry_run:
                     new = {key for key, (now, _) in changes.rows.items() if now is None}
                     batch.put_all({key: then for key, (_, then) in changes.rows.items()}, new)
@@ -269,6 +290,7 @@ class RowRewrite:
     ) -> _Changes:
         """Compares rows with their newest versions, and leaves out those that a constraint refuses."""
         changes, matcher = _Changes(table), table.matcher
+        is_overdue = overdue_test(self._data.catalog.tables[table.table_id], self._now_ms)
         for key, stored in rows.items():
             now, then = data.get_pending(table.table_id, key), None if stored == ABSENT else stored
             ownership = Ownership.SELECTED
@@ -281,7 +303,10 @@ class RowRewrite:
             if ownership is Ownership.MOVED:
                 changes.moved.append(key)
             elif ownership is Ownership.SELECTED and now != then:
-                changes.rows[key] = now, then
+                if not self._is_whole and then is not None and is_overdue(then):
+                    changes.overdue.append(key)
+                else:
+                    changes.rows[key] = now, then
             maybe_yield()
         new_rows = {key: then for key, (_, then) in changes.rows.items()}
         refused = self._data.previewing(table.table_id).refusals(new_rows, maybe_yield)
@@ -297,7 +322,8 @@ class RowRewrite:
             *{
                 changes.table: changes
                 for changes in planned
-                if TableDefinition.of(tables[changes.table.table_id]).is_expiring
+                if self._is_whole
+                and TableDefinition.of(tables[changes.table.table_id]).is_expiring
                 and any(then is not None for _, then in changes.rows.values())
             }.values()
         ]
@@ -333,6 +359,7 @@ class RowRewrite:
                 deleted=old.deleted + counts["deleted"],
             )
             moved = (MovedRow(name, key_from_bytes(key)) for key in changes.moved[:MAX_LISTED_MOVED])
+            overdue = (MovedRow(name, key_from_bytes(key)) for key in changes.overdue[:MAX_LISTED_MOVED])
             refused = (RefusedRow(name, key_from_bytes(key), why.constraint) for key, why in changes.refused.items())
             row = replace(
                 row,
@@ -342,6 +369,8 @@ class RowRewrite:
                 ),
                 moved=[*(row.moved or ()), *moved][:MAX_LISTED_MOVED] or UNSET,
                 moved_rows=(row.moved_rows or 0) + len(changes.moved) or UNSET,
+                overdue=[*(row.overdue or ()), *overdue][:MAX_LISTED_MOVED] or UNSET,
+                overdue_rows=(row.overdue_rows or 0) + len(changes.overdue) or UNSET,
                 refused=[*(row.refused or ()), *refused][:MAX_LISTED_MOVED] or UNSET,
                 refused_rows=(row.refused_rows or 0) + len(changes.refused) or UNSET,
             )
@@ -357,6 +386,7 @@ class RowRewrite:
             listed = [replace(one, rows=n + one.inserted - one.deleted) for one, n in zip(listed, counts, strict=True)]
         command = f"rewinddb restore --to index:{row.log_index} --table DB.TABLE --key KEY"
         omissions = [*(row.incomplete or ()), *describe_moved(row.moved_rows or 0, command)]
+        omissions += describe_overdue(row.overdue_rows or 0)
         if row.refused_rows:
             omissions.append(
                 f"A unique index or a schema refuses {plural(row.refused_rows, 'row', grouped=True)}. Change the rows "
@@ -364,7 +394,15 @@ class RowRewrite:
             )
         row = _with_pauses(row, (changes.table.name for changes in self._expiring(previewed)))
         return replace(
-            row, effects=listed, unchanged=unchanged or UNSET, incomplete=omissions or UNSET, rewritten=True, phase=None
+            row,
+            effects=listed,
+            unchanged=unchanged or UNSET,
+            incomplete=omissions or UNSET,
+            warnings=[*(row.warnings or ()), *describe_similar(self._similar, parse_conditions(row.where or ()))],
+            similar=list(self._similar) or UNSET,
+            selected=UNSET,
+            rewritten=True,
+            phase=None,
         )
 
 

@@ -117,7 +117,7 @@ class AtomicUndo(RowUndo):
             written.commit(job=partial(self._last_effects, batch))
             self.fibers.maybe_yield()
         listed = sorted(kept, key=QueryId.parse)[:MAX_LISTED]
-        self.check()
+        self.check(None)
         self.job.row = replace(
             self.job.row, kept=listed, more_kept=len(kept) - len(listed), divided_queries=len(divided) or UNSET
         )
@@ -132,12 +132,15 @@ class AtomicUndo(RowUndo):
     def _find_violations(
         self, rows: list[tuple[UndoneTable, bytes, bytes | None]], batch: UndoBatch, results: list[UndoResult]
     ) -> list[int]:
-        """Returns the positions of the results that constraints refuse, and records them as conflicts."""
+        """Returns the positions of the results that are overdue or that constraints refuse, and records them."""
         changed: dict[int, dict[bytes, int]] = {}  # positions by table ID and key
-        for at, (table, key, now) in enumerate(rows):
-            if results[at].row != now and self.job.row.into is None:
-                changed.setdefault(table.live.table_id, {})[key] = at
         refused = []
+        for at, (table, key, now) in enumerate(rows):
+            if results[at].row != now and self._is_overdue(table, results[at].row):
+                batch.totals.count_overdue(table.name, key)
+                refused.append(at)
+            elif results[at].row != now and self.job.row.into is None:
+                changed.setdefault(table.live.table_id, {})[key] = at
         for table_id, positions in changed.items():
             new_rows = {key: results[at].row for key, at in positions.items()}
             for key, error in self.data.previewing(table_id).refusals(new_rows, self.fibers.maybe_yield).items():

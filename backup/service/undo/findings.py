@@ -16,7 +16,7 @@ from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
 from rewinddb.model.formatting import format_positions, plural
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.row_conditions import describe_uncovered
+from rewinddb.model.row_conditions import describe_similar, describe_uncovered, parse_conditions
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, resume_hint
 from rewinddb.reql.context.permissions import ADMIN
 
@@ -24,8 +24,8 @@ WIDENED_WARNING: Final = "An ID selects only a part of an atomic query. The undo
 
 
 def expired_tables(row: UndoJob, found: TargetsFound) -> list[WrittenTable]:
-    """Returns the tables whose expiry the undo pauses."""
-    may_pause = row.into is None and row.requested_by == ADMIN
+    """Returns the tables whose expiry the undo pauses. With `where`, that would affect the other customers."""
+    may_pause = row.into is None and not row.where and row.requested_by == ADMIN
     return [found.tables[table_id] for table_id in found.expired_tables] if may_pause else []
 
 
@@ -39,6 +39,8 @@ def with_findings(row: UndoJob, found: TargetsFound, catalog: Catalog, history_s
         table_ids=sorted(found.tables),
         not_written=_not_written(row, found) or UNSET,
         uncovered=(found.checked.uncovered if found.checked else None) or UNSET,
+        similar=found.similar or UNSET,
+        selected=found.selected or UNSET,
         writes_before=found.before,
         writes_after=found.after,
         unknown_origin=unknown or UNSET,
@@ -52,6 +54,7 @@ def _not_written(row: UndoJob, found: TargetsFound) -> list[int]:
 
 
 def _omissions(row: UndoJob, found: TargetsFound, unknown_origin: int, history_start: str) -> Iterator[str]:
+    yield from found.checked.unmatched if found.checked else ()
     if positions := _not_written(row, found):
         yield (
             f"The selected queries did not write to {plural(len(positions), 'key')} ({format_positions(positions)}). "
@@ -83,6 +86,7 @@ def _warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[s
         yield f"This undo covers only a part of query {name}. To revert all of it, undo {name} without narrowing it."
     yield from sorted(set(_renaming_warnings(found.tables.values(), catalog))) if row.into is None else ()
     yield from describe_uncovered(found.checked.uncovered if found.checked else ())
+    yield from describe_similar(found.similar, parse_conditions(row.where or ()))
     if found.is_widened:
         yield WIDENED_WARNING
     yield from _expiry_warnings(row, found, catalog)
@@ -100,7 +104,7 @@ def _renaming_warnings(tables: Iterable[WrittenTable], catalog: Catalog) -> Iter
 
 def _expiry_warnings(row: UndoJob, found: TargetsFound, catalog: Catalog) -> Iterator[str]:
     paused = {table.table_id for table in current_tables(catalog, expired_tables(row, found))}
-    for table in current_tables(catalog, found.tables.values()) if row.into is None else ():
+    for table in current_tables(catalog, found.tables.values()) if row.into is None and not row.where else ():
         definition, name = TableDefinition.of(table), catalog.name_of(table)
         if table.table_id in paused and definition.expiry_index is not None:
             yield f"The undo pauses row expiry of {name}, which would delete the rows again. {resume_hint(name)}"

@@ -9,7 +9,7 @@ from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.model.documents import replace
 from rewinddb.model.field_selection import FieldSelection
 from rewinddb.model.formatting import plural
-from rewinddb.model.row_conditions import describe_moved
+from rewinddb.model.row_conditions import describe_moved, describe_overdue
 
 
 def with_omissions(job: UndoJob, resolving: Set[str], selection: FieldSelection) -> UndoJob:
@@ -33,6 +33,7 @@ def _omissions(job: UndoJob, selection: FieldSelection) -> Iterator[str]:
             f"with another primary key. `{undrop}` brings it back. Then repeat the undo."
         )
     yield from describe_moved(job.moved_rows or 0, "rewinddb undo QUERY --table DB.TABLE --key KEY")
+    yield from describe_overdue(job.overdue_rows or 0)
     if job.divided_queries:
         yield (
             f"{plural(job.divided_queries, 'atomic query', 'atomic queries')} also wrote rows that `where` does not "

@@ -23,7 +23,8 @@ from rewinddb.model.documents import Collection, Document, Row, replace
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.field_selection import MISSING_TEXT, FieldSelection
 from rewinddb.model.provenance import TABLE_RECORDS
-from rewinddb.model.row_conditions import MovedRow, parse_conditions
+from rewinddb.model.repair_selection import ResolvedSelection
+from rewinddb.model.row_conditions import MovedRow, SimilarValue, parse_conditions
 from rewinddb.model.selection import SYSTEM_DATABASE, TableName, parse_name
 from rewinddb.model.tags import Tags
 from rewinddb.model.undo_rules import EVERYTHING, WriteSelection
@@ -116,7 +117,7 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
         fields, returned: for a dry run, field -> rows that would change, and samples.
         in_conflict, conflicts: field -> rows with a conflict, and samples.
         counters: field -> rows in which later writes returned a number to its old value, so that it is not reverted.
-        where, moved, moved_rows, uncovered: as for a restore.
+        where, moved, moved_rows, overdue, overdue_rows, uncovered, similar, selected: as for a restore.
         divided_queries: the `kept` queries that also wrote rows which `where` does not select.
         holds_rows: whether the rows of atomic queries before `done` are still to be undone.
         done: (table ID, key in hex) of the last row processed.
@@ -177,7 +178,11 @@ class UndoJob(RepairJob, frozen=True, kw_only=True):
     where: list[str] | UnsetType = UNSET
     moved: list[MovedRow] | UnsetType = UNSET
     moved_rows: int | UnsetType = UNSET
+    overdue: list[MovedRow] | UnsetType = UNSET
+    overdue_rows: int | UnsetType = UNSET
     uncovered: list[str] | UnsetType = UNSET
+    similar: list[SimilarValue] | UnsetType = UNSET
+    selected: ResolvedSelection | UnsetType = UNSET
     divided_queries: int | UnsetType = UNSET
     holds_rows: bool | UnsetType = UNSET
     done: tuple[int, str] | None = None
@@ -241,7 +246,7 @@ def undos_table(queue: JobQueue[UndoJob]) -> SystemTable:
 def _redact(job: UndoJob, env: Env) -> UndoJob:
     """Removes `reverted`, and the values from tables that the user can no longer read."""
     job = replace(job, reverted=UNSET)
-    if env.permissions is None or not (job.moved or job.conflicts or job.returned or job.written_values):
+    if env.permissions is None or not (job.moved or job.overdue or job.conflicts or job.returned or job.written_values):
         return job
     # Samples are row data, and the job's row outlasts a revoked permission.
     catalog, grants = env.data.catalog, current_grants(env.data.catalog, env.user)
@@ -258,6 +263,7 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
         job,
         conflicts=list(filter(may_read, job.conflicts)),
         moved=list(filter(may_read, job.moved or ())) or UNSET,
+        overdue=list(filter(may_read, job.overdue or ())) or UNSET,
         returned=list(filter(may_read, job.returned)),
         written_values=list(filter(may_read, job.written_values)),
     )

@@ -43,6 +43,7 @@ class UndoTotals:
         self._changed_tables = Counter(job.changed_tables)
         self._bytes = job.bytes
         self._moved, self._moved_rows = list(job.moved or ()), job.moved_rows or 0
+        self._overdue, self._overdue_rows = list(job.overdue or ()), job.overdue_rows or 0
         self._skipped = Counter(job.skipped)
         self._partly_skipped = Counter(job.partly_skipped)
         self._left_out = Counter(job.left_out)
@@ -81,6 +82,11 @@ class UndoTotals:
         self._moved_rows += 1
         if len(self._moved) < MAX_LISTED_MOVED:
             self._moved.append(MovedRow(table, key_from_bytes(key)))
+
+    def count_overdue(self, table: str, key: bytes) -> None:
+        self._overdue_rows += 1
+        if len(self._overdue) < MAX_LISTED_MOVED:
+            self._overdue.append(MovedRow(table, key_from_bytes(key)))
 
     def count_skipped(self, table: str, rows: int) -> None:
         """Counts rows that are skipped because their table is gone."""
@@ -142,6 +148,8 @@ class UndoTotals:
             bytes=self._bytes,
             moved=list(self._moved) or UNSET,
             moved_rows=self._moved_rows or UNSET,
+            overdue=list(self._overdue) or UNSET,
+            overdue_rows=self._overdue_rows or UNSET,
             blocked=self._blocked,
             partly_reverted=self._partly_reverted,
             changed_tables=dict(self._changed_tables),

@@ -2,7 +2,8 @@
 
     request ──► a worker reads the rows' histories (row_histories) ──► writing merges and writes the rows
 
-An undo can be interrupted anywhere. It then reads the log again and resumes after the last row that was written.
+An undo can be interrupted anywhere. It then reads the log again, within the entries and tables that it stored with its
+first write (`selected`), and resumes after the last row that was written.
 """
 
 import logging
@@ -16,18 +17,17 @@ from typing import Final
 from msgspec import UNSET
 from twisted.internet.defer import CancelledError
 
-from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories, condition_names
+from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
 from rewinddb.backup.service.recent_writes import LogReleased
 from rewinddb.backup.service.replicated_source import ReplicatedSource
 from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
-from rewinddb.backup.service.restore.job_space import require_room
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
-from rewinddb.backup.service.table_successors import successors, uuids_named
+from rewinddb.backup.service.table_successors import successors, uuids_named, viewer_of
 from rewinddb.backup.service.undo.atomic import AtomicUndo, PreferablyAtomicUndo
 from rewinddb.backup.service.undo.concurrent_writes import ConcurrentWrites
 from rewinddb.backup.service.undo.conflict_files import ConflictFile, ConflictFiles
@@ -42,7 +42,7 @@ from rewinddb.model.features import ATOMIC_QUERIES
 from rewinddb.model.formatting import format_time
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import EXPIRY_USER, QueryId, WritingQuery
-from rewinddb.model.row_conditions import RowMatcher, parse_conditions
+from rewinddb.model.row_conditions import parse_conditions
 from rewinddb.model.selection import TableName, parse_name
 from rewinddb.model.table_definition import TableDefinition
 from rewinddb.model.users import USERS
@@ -59,6 +59,8 @@ log = logging.getLogger("rewinddb.backup")
 READ_PERCENT: Final = 40  # the percentage of an undo that reading the log stands for
 PHASES: Final = {
     "log": "finding the queries",
+    "selected": "selecting the rows",
+    "narrowed": "finding their queries",
     "similar": "finding similar writes",
     "others": "finding later writes",
     "rows": "reading the rows",
@@ -68,6 +70,7 @@ PHASES: Final = {
 MAX_VAULT_SEARCH_S: Final = 30  # for which a repair may wait for a vault that it does not need
 MAX_READS: Final = 3  # attempts without progress while the log is released faster than it is read
 SMALL_UNDO_ROWS: Final = 1000  # up to this size, an undo is atomic if it has to observe unique indexes
+MANY_TABLES: Final = 50  # with more, it is atomic too: each batch has one table, and a document that lists them all
 PROXIED_WARNING: Final = (
     "Writes to the proxied cluster have no user or address, and are left alone. To undo those, give only a table and "
     "a period."
@@ -104,7 +107,7 @@ class UndoRunner:
             raise
         if conflicts is not None:
             self.conflicts.keep(job.id, conflicts)
-        return replace(job.row, phase=None)
+        return replace(job.row, phase=None, selected=UNSET)
 
     async def _run(self, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
         scratch = self._history.scratch_dir / f"undo-{secrets.token_hex(6)}"
@@ -154,11 +157,11 @@ class UndoRunner:
         try:
             found = await receiver.start(request, TargetsFound)
 
-            def check() -> None:
-                """Permissions may be revoked, and the undo be cancelled, while it runs."""
+            def check(table_id: int | None = None) -> None:
+                """Permissions may be revoked, and the undo be cancelled, while it runs. None is all tables."""
                 job.check_cancelled()
                 catalog = ports.data.catalog
-                for written in found.tables.values():
+                for written in found.searched.values() if table_id is None else [found.tables[table_id]]:
                     if (table := current_table(catalog, written)) is not None:
                         check_table_permissions(catalog, row.requested_by, table, str(written.name), row.into is None)
                     past = HistoricalTable(written.database_uuid, written.name.database, written.uuid, None)
@@ -170,11 +173,12 @@ class UndoRunner:
                 job.progress(READ_PERCENT + (100 - READ_PERCENT) * min(rows / found.changes, 1), rows, job.row.bytes)
 
             check()
-            _check_filter(row, found, request.successors, ports.data.catalog)
             restore = equivalent_restore(row, found, ports.data.catalog, ports.data.count)
             job.row = replace(job.row, equivalent_restore=restore if restore and row.dry_run else UNSET)
-            found = await self._with_older_writes(job, found)
-            job.row = with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
+            if request.filter.resumed is None:
+                _check_filter(row, found, request.successors, ports.data.catalog)
+                found = await self._with_older_writes(job, found)
+                job.row = with_findings(job.row, found, ports.data.catalog, self._history.describe_start())
             if found.changes:
                 expired = expired_tables(row, found)
                 # Applications keep writing while the worker reads:
@@ -184,11 +188,14 @@ class UndoRunner:
                 #
                 # Without the second part, the undo would overwrite a correction that was made meanwhile.
                 with closing(ConcurrentWrites(ports.data, found.log_index, scratch / "later-writes")) as later:
-                    matchers, take = _matchers(found, request), receiver.next_chunk
+                    take, where = receiver.next_chunk, request.filter.where
+                    matchers = found.selected.matchers(where) if where and found.selected else None
                     undo = _undo_class(row, found, ports.data)(
                         ports.data,
                         ports.fibers,
-                        source=UndoInput(take, found.tables, request.successors, later, expired, matchers),
+                        source=UndoInput(
+                            take, found.tables, request.successors, later, expired, matchers, source.now_ms
+                        ),
                         job=job,
                         query=WritingQuery(row.requested_by, row.requested_from, undo_text(row, found.queries)),
                         check=check,
@@ -200,8 +207,7 @@ class UndoRunner:
                         job.row = replace(job.row, equivalent_restore=UNSET)
             await receiver.result()
             if row.dry_run:
-                needed = require_room(self._history.scratch_dir, self._history.disk_usage, job.row.bytes)
-                job.row = replace(job.row, disk_bytes=needed)
+                job.row = replace(job.row, disk_bytes=receiver.foresee_room(job.row.bytes))
         except WorkerFailed as error:
             if error.kind == NoScratchSpace.__name__:
                 error.hint = f"{error.hint} {cheaper_undo_advice(restore)}"
@@ -225,11 +231,6 @@ class UndoRunner:
             job.on_cancel = on_cancel
 
 
-def _matchers(found: TargetsFound, request: ReadRowHistories) -> dict[int, RowMatcher] | None:
-    names = {table_id: condition_names(table, request.present_names) for table_id, table in found.tables.items()}
-    return None if found.checked is None else found.checked.matchers(names)
-
-
 def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[RowUndo]:
     """In batches, a row can be refused for a unique key that a later row of the same undo gives up."""
     if row.atomic:
@@ -237,9 +238,10 @@ def _undo_class(row: UndoJob, found: TargetsFound, data: PipelinedData) -> type[
     if found.has_units:
         return PreferablyAtomicUndo
     # If a query has swapped the emails of two rows, neither can be reverted first, but both can at once.
-    is_small = row.atomic is None and found.changes <= min(SMALL_UNDO_ROWS, data.transactions.limits.rows)
     tables = current_tables(data.catalog, found.tables.values())
-    if not is_small or not any(TableDefinition.of(one).unique_indexes for one in tables):
+    may_swap = found.changes <= SMALL_UNDO_ROWS and any(TableDefinition.of(one).unique_indexes for one in tables)
+    fits = row.atomic is None and found.changes <= data.transactions.limits.rows
+    if not fits or not (may_swap or len(tables) > MANY_TABLES):
         return RowUndo
     try:
         data.require_feature(ATOMIC_QUERIES)
@@ -252,7 +254,7 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
     """Raises BadSetting if the filter's `user`, `tables`, `keys` or `where` look mistyped or ambiguous."""
     if found.refusal:
         raise BadSetting(found.refusal)
-    tables = found.tables
+    tables = found.searched
     written = [past_table.name for past_table in tables.values()]
     for name in map(parse_name, row.tables):
         if not uuids_named(catalog, [name]) and not any(name in (one, TableName(one.database)) for one in written):
@@ -265,9 +267,13 @@ def _check_filter(row: UndoJob, found: TargetsFound, present: Mapping[str, int],
                     f"The queries wrote to the table that is now {', '.join(renamed)}. {name} is another table.",
                     f"Name {renamed[0]} to revert the writes there.",
                 )
-    if not found.queries and not found.unknown_origin and row.user not in (None, EXPIRY_USER, *USERS.all(catalog)):
+    if not (found.queries or tables or found.unknown_origin) and row.user not in (
+        None,
+        EXPIRY_USER,
+        *USERS.all(catalog),
+    ):
         raise BadSetting(f"There is no user {row.user}, and the log of that period does not mention one.")
-    if row.tags and not (row.queries or found.queries or found.leftovers):
+    if row.tags and not (row.queries or tables or found.leftovers):
         raise BadSetting(
             "No write of that period has these tags and matches the rest of the selection.",
             "`rewinddb writes` with the same --tag searches the whole history.",
@@ -312,6 +318,7 @@ def _worker_request(
         owner=None if row.requested_by == ADMIN else row.requested_by,
         where=parse_conditions(row.where or ()),
         atomic_rows=0 if row.atomic is False else atomic_rows,
+        resumed=row.selected or None,
     )
     return ReadRowHistories(
         source=source,
@@ -319,6 +326,7 @@ def _worker_request(
         scratch=scratch,
         archived_index=min((vault.since_index + 1 for vault in VAULTS.all(catalog).values()), default=sys.maxsize),
         selection=row.write_selection,
+        viewer=None if row.requested_by == ADMIN else viewer_of(catalog, row.requested_by),
         successors={uuid: table.table_id for uuid, table in successors(catalog).items()},
         present_names={uuid: catalog.name_of(table) for uuid, table in successors(catalog).items() if row.where},
         done=None if row.done is None or row.holds_rows else (row.done[0], bytes.fromhex(row.done[1])),

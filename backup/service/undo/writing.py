@@ -43,6 +43,7 @@ from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
+from rewinddb.server.data.expiry import overdue_test
 from rewinddb.server.jobs.queue import Job
 
 MAX_ROWS: Final = 500  # in one log entry
@@ -73,6 +74,7 @@ class UndoInput:
         successors: the current table ID for each of their UUIDs, as of when the log was read.
         expired: the tables whose expiry it reverts and must pause, since that would delete the rows again.
         matchers: the conditions of `where`, by the IDs of `tables`.
+        now_ms: the time up to which rows are overdue.
     """
 
     take: Callable[[], ReceivedChunk | None]
@@ -81,6 +83,7 @@ class UndoInput:
     later: ConcurrentWrites
     expired: Sequence[WrittenTable] = ()
     matchers: Mapping[int, RowMatcher] | None = None
+    now_ms: int = 0
 
 
 class UndoneTable(NamedTuple):
@@ -154,7 +157,7 @@ class RowUndo:
     """One undo. Must run in a fiber.
 
     Args:
-        check: raises RewindError if the undo was cancelled or its user lost a permission.
+        check: raises RewindError if the undo was cancelled or its user lost a permission on a table; None is any.
         on_rows: called with the number of rows processed.
         conflicts: receives all conflicts.
     """
@@ -165,7 +168,7 @@ class RowUndo:
     source: UndoInput
     job: Job[UndoJob]
     query: WritingQuery
-    check: Callable[[], None]
+    check: Callable[[int | None], None]
     on_rows: Callable[[int], None]
     conflicts: ConflictFile | None
 
@@ -176,6 +179,8 @@ class RowUndo:
         self._fields = self.job.row.field_selection
         self._unmatched_selection = ALL_FIELDS if is_resumed else self._fields
         self._written = WrittenValues(is_resumed)
+        successors = self.source.successors
+        self._pending = {successors[one.uuid]: b"" for one in self.source.tables.values() if one.uuid in successors}
 
     def run(self) -> None:
         """Runs the undo. On failure, the rows already written stay."""
@@ -208,7 +213,7 @@ class RowUndo:
 
     def _begin(self, catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
         """Builds the undo's first entry, which determines its query ID."""
-        self.check()  # it may have been cancelled while it waited for the catalog
+        self.check(None)  # it may have been cancelled while it waited for the catalog
         made = self._make_into(catalog, allocate_id)
         if self.job.row.into is not None:
             self.job.row = replace(self.job.row, into_from=next(iter(self.source.tables.values())).uuid)
@@ -237,11 +242,7 @@ class RowUndo:
     def _pending_keys(self) -> dict[int, bytes]:
         """For each present table, the key after which its rows are still to be undone."""
         successors, done = self.source.successors, self.job.row.done
-        pending = {
-            successors[past_table.uuid]: b""
-            for past_table in self.source.tables.values()
-            if past_table.uuid in successors
-        }
+        pending = self._pending.copy()
         current = None if done is None else self.source.tables.get(done[0])
         if done and current and current_table(self.data.catalog, current) and current.uuid in successors:
             pending[successors[current.uuid]] = bytes.fromhex(done[1])
@@ -260,7 +261,10 @@ class RowUndo:
                 history = self._history(table, key, chunk.rows[end], now)
                 if self._selects(batch, chunk.table_id, table, key, history):
                     undone = undo_row(history, job.overwrite, job.delta, self._fields)
-                    batch.add(data, rows, table, key, history, undone)
+                    if undone.row != now and self._is_overdue(table, undone.row):
+                        batch.totals.count_overdue(table.name, key)
+                    else:
+                        batch.add(data, rows, table, key, history, undone)
                 end += 1
                 if not end % TIME_CHECK_ROWS and budget.is_spent(self.fibers.run_s()):
                     break
@@ -275,7 +279,7 @@ class RowUndo:
 
         def prepare() -> None:
             self._catch_up()
-            self.check()
+            self.check(chunk.table_id)
 
         while (table := self._table_of(chunk, UndoBatch(self.job.row), 0)) is not None:
             try:
@@ -334,6 +338,12 @@ class RowUndo:
         if ownership is Ownership.MOVED:
             batch.totals.count_moved(table.name, key)
         return ownership is Ownership.SELECTED
+
+    def _is_overdue(self, table: UndoneTable, row: bytes | None) -> bool:
+        """Whether an undo with `where`, which leaves the expiry running, would write a row in vain."""
+        if row is None or self.source.matchers is None or self.job.row.into is not None:
+            return False
+        return overdue_test(table.live, self.source.now_ms)(row)
 
     def _job_effects(self, batch: UndoBatch, catalog: Catalog) -> list[Effect]:
         reverted = encode_reverted(batch.reverted) if batch.reverted else UNSET

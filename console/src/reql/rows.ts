@@ -175,6 +175,7 @@ export interface DiffReport {
   older_tables: number;
   not_in_step?: GapReport[];
   uncovered?: string[];
+  similar?: SimilarValue[];
   restricted?: boolean;
 }
 
@@ -281,6 +282,7 @@ export interface ErasureJob {
   moved?: MovedRow[];
   moved_rows?: number;
   uncovered?: string[];
+  similar?: SimilarValue[];
 }
 
 export interface EventRow {
@@ -690,6 +692,13 @@ export interface Renaming {
   after: string | null;
 }
 
+export interface ResolvedSelection {
+  first_index: number;
+  last_index: number;
+  tables: SelectedTable[];
+  readings: (number | null)[];
+}
+
 export interface RestorableRange {
   first_index: number;
   last_index: number;
@@ -750,7 +759,11 @@ export interface RestoreJob {
   moved_rows?: number;
   refused?: RefusedRow[];
   refused_rows?: number;
+  overdue?: MovedRow[];
+  overdue_rows?: number;
   uncovered?: string[];
+  similar?: SimilarValue[];
+  selected?: ResolvedSelection;
 }
 
 export interface ReverseStatus {
@@ -786,6 +799,12 @@ export interface SchemaViolations {
   checked: number;
   rows: number;
   problems: ViolatedRule[];
+}
+
+export interface SelectedTable {
+  table_id: number;
+  names?: string[];
+  present_id?: number;
 }
 
 export interface SelectionWindow {
@@ -842,6 +861,13 @@ export interface Side {
   branch: string;
   log_index: number;
   is_at_creation: boolean;
+}
+
+export interface SimilarValue {
+  table: string;
+  condition: number;
+  kind: 'case' | 'literal' | 'object' | 'string';
+  capitals: number[];
 }
 
 export interface SourceDocument {
@@ -1121,7 +1147,11 @@ export interface UndoJob {
   where?: string[];
   moved?: MovedRow[];
   moved_rows?: number;
+  overdue?: MovedRow[];
+  overdue_rows?: number;
   uncovered?: string[];
+  similar?: SimilarValue[];
+  selected?: ResolvedSelection;
   divided_queries?: number;
   holds_rows?: boolean;
   done: [number, string] | null;
@@ -1261,6 +1291,7 @@ export interface WritesReport {
   jobs?: Record<string, number>;
   uncovered?: string[];
   restricted?: boolean;
+  similar?: SimilarValue[];
 }
 
 export interface WrittenValue {

@@ -209,7 +209,6 @@ def test_events_are_tables_then_count_then_chunks(small: ScriptedHistory) -> Non
     job = job_of(small, scratch=str(pipe.scratch))
     assert read_tables(job, pipe) == {
         "disk_bytes": 0,
-        "shortage": [],
         "log_index": 4,
         "time_ms": 4000,
         "not_in_step": [],

@@ -25,20 +25,23 @@ SCRUBBED = {
         "written_values": [WRITTEN],
         "returned": [SAMPLE],
         "conflicts": [SAMPLE],
-        "where": [f"id={KEY}"],
+        "where": [f"email={VALUE}"],
         "moved": [MovedRow(TABLE, KEY)],
+        "overdue": [MovedRow(TABLE, KEY)],
     },
     RestoreJob: {
         "keys": [KEY],
         "not_there": [KEY],
-        "where": [f"id={KEY}"],
+        "where": [f"email={VALUE}"],
         "moved": [MovedRow(TABLE, KEY)],
+        "overdue": [MovedRow(TABLE, KEY)],
         "refused": [RefusedRow(TABLE, KEY, "schema")],
     },
 }
 # The manual says that an erasure does not cover error messages.
 COMMON = """id name state percent rows bytes rows_per_s requested requested_by requested_from started finished seconds
-    log_index error dry_run schedule attempt phase tables into warnings incomplete disk_bytes moved_rows uncovered"""
+    log_index error dry_run schedule attempt phase tables into warnings incomplete disk_bytes moved_rows uncovered
+    overdue_rows similar selected"""
 HARMLESS = {
     UndoJob: """queries user address since until into_from overwrite delta only_fields ignore_fields keep_conflicts
         atomic undo taken_back more_queries unknown_origin kept more_kept changed inserted deleted unchanged blocked

@@ -29,6 +29,7 @@ from rewinddb.model.packed_rows import encode_rows, pack_rows
 from rewinddb.model.selection import TableName
 from rewinddb.reql.context.responses import WaitTimeout
 from rewinddb.reql.execution.evaluator import ReqlEvaluator  # noqa: F401  (fills the registry before functions are compiled)
+from rewinddb.server.data.disk_usage import DiskUsage
 from rewinddb.server.jobs import queue
 from rewinddb.server.jobs.documents import SystemDocuments, Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
@@ -84,6 +85,7 @@ class Server:
         self.archivable_index = 0
         self.folder = "/log"
         self.oldest = None
+        self.disk_usage = DiskUsage()
         self.leads = True
         records = SystemDocuments(
             lambda: self.catalog, None, lambda: self.leads, lambda: 5, lambda: None, DeferredLock()
