@@ -28,6 +28,7 @@ FORKABLE_PATCHES = {
     "fast_aging",
     "fast_compaction",
     "fast_standby",
+    "held_jobs",
     "patient_supervisor",
     "promotion_steps",
     "small_caches",
