@@ -1,6 +1,8 @@
 # What a newcomer types. Everything runs inside .venv, which the first target makes.
 PYTHON_VERSION := $(shell cat .python-version)
-PYTHON ?= python$(PYTHON_VERSION)
+# Without that interpreter, uv supplies it, and downloads it if necessary.
+USES_UV = $(shell python$(PYTHON_VERSION) -c '' 2>/dev/null || command -v uv)
+PYTHON ?= $(if $(USES_UV),uv run --quiet --no-project --python $(PYTHON_VERSION) python,python$(PYTHON_VERSION))
 VENV := .venv
 BIN := $(VENV)/bin
 # As variables, the constraints also reach the environments in which pip builds packages.
@@ -100,7 +102,7 @@ clean:
 # Links to the interpreter are resolved, because a service cannot follow one in a home directory.
 $(VENV)/bin/python:
 	@$(PYTHON) -c "import venv" || { echo "RewindDB needs Python $(PYTHON_VERSION), and $(PYTHON) does not run."; \
-		echo "Install it with your system's package manager, or run: uv python install $(PYTHON_VERSION)"; \
+		echo "Install it with your system's package manager, or install uv, which supplies it."; \
 		echo "If it is not on the PATH, name it: make PYTHON=/path/to/python3"; exit 1; }
 	@echo "Making the environment in $(VENV) with $(PYTHON) ..."
 	@"$$($(PYTHON) -c 'import os, sys; print(os.path.realpath(sys.executable))')" -m venv $(VENV)

@@ -3,8 +3,10 @@
 import json
 import os
 import re
+import shutil
 import sys
 import tomllib
+from pathlib import Path
 
 import pytest
 
@@ -93,6 +95,19 @@ def test_vault_works_with_the_lowest_versions(request, start, lowest, tmp_path, 
 
 
 @pytest.mark.timeout(600)  # libraries are fetched
+def test_make_takes_the_interpreter_from_uv(tmp_path):
+    """Here, uv finds one that has another name. Elsewhere, it would download one."""
+    (programs := tmp_path / "bin").mkdir()
+    found = {name: shutil.which(name) for name in ("cat", "find", "make", "nproc")}
+    found |= {"uv": Path(sys.executable).with_name("uv"), "python3": Path(sys.executable).resolve()}
+    for name, path in found.items():
+        (programs / name).symlink_to(path)
+    python = tmp_path / "environment/bin/python"
+    make = ("make", "-C", ROOT, python, f"VENV={python.parents[1]}")
+    assert "with uv run" in run("env", "-i", f"PATH={programs}", f"HOME={tmp_path}", "UV_OFFLINE=1", *make)
+    assert run(python, "--version") == run(sys.executable, "--version")
+
+
 def test_lowest_versions_back_up_and_restore(lowest, tmp_path):
     check_backup_and_restore(lowest, tmp_path)
 
