@@ -26,17 +26,17 @@ def _ratio(row: Mapping[str, str]) -> float:
 
 
 def speed_row(setup: str, rows: Rows, gets: str, writes: str) -> str:
-    """A line of the README's table: two workloads' rates, to three digits, and the median and the weakest ratio.
-
-    Of an even number of workloads, the lower of the middle two is the median.
-    """
+    """A line of the README's table: two workloads' rates, to three digits, how many workloads win, and the worst."""
 
     def cell(text: str, label: str) -> str:
         return f"{text} ({ratio:.1f}x)" if (ratio := _ratio(rows[label])) else text
 
     rates = [cell(f"{float(f'{_rate(rows[label]):.3g}'):,.0f}", label) for label in (gets, writes)]
-    ranked = sorted((label for label in rows if _ratio(rows[label])), key=lambda label: _ratio(rows[label]))
-    compared = [cell(label, label) for label in (ranked[(len(ranked) - 1) // 2], ranked[0])] if ranked else ["", ""]
+    ratios = {label: _ratio(row) for label, row in rows.items() if _ratio(row)}
+    compared = ["", ""]
+    if ratios:
+        worst = min(ratios, key=ratios.__getitem__)
+        compared = [f"{sum(ratio > 1 for ratio in ratios.values())} of {len(ratios)} workloads", cell(worst, worst)]
     return f"| {' | '.join([setup, *rates, *compared])} |"
 
 
@@ -44,7 +44,7 @@ def summary(rows_of: Callable[[str], Rows]) -> str:
     """The README's figures. `rows_of` returns the manual's table for a part of `report`."""
     gets, inserts = WORKLOADS["get"].label, WORKLOADS["insert"].label
     lines = [
-        "| Setup | Gets per s | Durable writes per s | Median workload | Weakest workload |",
+        "| Setup | Gets per s | Durable writes per s | Faster than RethinkDB in | Worst result |",
         "| --- | --- | --- | --- | --- |",
         speed_row("Three members, TLS, encrypted vault", rows_of("deployed"), GETS.label, INSERTS.label),
         speed_row("One server, data in memory", rows_of("throughput"), gets, inserts),

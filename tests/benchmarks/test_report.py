@@ -28,7 +28,10 @@ def test_only_the_named_block_changes():
 
 @pytest.mark.parametrize(
     ("other", "cells"),
-    [({}, "12,300 | 987 |  | "), ({"RethinkDB": [5000]}, "12,300 (2.5x) | 987 (0.2x) | update (0.2x) | range (0.1x)")],
+    [
+        ({}, "12,300 | 987 |  | "),
+        ({"RethinkDB": [5000]}, "12,300 (2.5x) | 987 (0.2x) | 2 of 4 workloads | range (0.1x)"),
+    ],
 )
 def test_headline_quotes_the_table(capsys, other, cells):
     print_header(["query"], ["per s"], ["RewindDB", *other])

@@ -5,7 +5,8 @@ r.table_create("users").run(conn)
 r.table("users").insert([{"id": number, "plan": "pro"} for number in range(500)]).run(conn)
 
 # %% RewindDB: after block 1
-guide.replace("undo 6", f"undo {guide.last_query_id()}")
+[_, wrong, *_] = r.db("rethinkdb").table("writes").get(["-1h", "latest"])["writes"].run(conn)
+guide.replace("undo 6", f"undo {wrong['query']}")
 
 # %% RewindDB: after block 2
 assert r.table("users").filter({"plan": "pro"}).count().run(conn) == 500
