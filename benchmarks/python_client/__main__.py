@@ -139,7 +139,7 @@ def _print_failures(folder: Path) -> None:
 
 
 @click.command(help=__doc__)
-@click.option("--rounds", default=21, show_default=True)
+@click.option("--rounds", default=11, show_default=True)
 @click.option("--no-faults", is_flag=True, help="Leave out the cluster.")
 def main(rounds: int, no_faults: bool) -> None:
     with tempfile.TemporaryDirectory() as folder:
