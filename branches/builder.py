@@ -10,7 +10,7 @@ from twisted.internet.defer import Deferred, TimeoutError, ensureDeferred
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import RebuildAll
 from rewinddb.branches.accounts import Inheritance, ServerAccounts
 from rewinddb.branches.initialization import initialize_branch

@@ -25,7 +25,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.reading.checkpoints import CHECKPOINTS_DIR, Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.table_successors import access_catalog
 from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_target
 from rewinddb.branches.accounts import ServerAccounts

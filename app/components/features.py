@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
+from typing import Any
 
 from rewinddb.app.components.storage import Storage
 from rewinddb.app.storage_files import open_storage
@@ -13,8 +14,10 @@ from rewinddb.backup.service.erasure.local_purge import PurgePorts
 from rewinddb.backup.service.erasure.member import PURGES
 from rewinddb.backup.service.erasure.request import ERASURES
 from rewinddb.backup.service.erasure.service import ErasureService
+from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.kept_tables import KeptTables
 from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.succession.running_writers import RunningWriters
 from rewinddb.backup.service.succession.service import SuccessionService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.backup.service.time_travel.cache import create_time_travel
@@ -42,6 +45,7 @@ from rewinddb.server.data.views import Views
 from rewinddb.server.integrity.comparison import COMPARISONS
 from rewinddb.server.integrity.condition import StorageCondition
 from rewinddb.server.integrity.service import IntegrityPorts, IntegrityService
+from rewinddb.server.jobs.queue import JobQueue
 from rewinddb.server.readers.facade import NoReaders, Readers
 
 
@@ -71,9 +75,13 @@ class Features:
         self.backups = BackupService(context, checkpoints=checkpoints, log_limit=log_limit)
         self.backups.connect(context.cluster, context.shared_status)
         context.system_tables.add(*backup_tables(self.backups, settings.backup.enabled))
+        self.history = HistoryService(context, self.backups)
+        context.system_tables.add(*self.history.tables())
         context.issues.add(lambda catalog, identifier_format: self.backups.issues())
         self.departures = cluster.create_departures(self.backups.progress)
-        self.succession = SuccessionService(context, self.backups, end_feeds)
+        queues: dict[str, JobQueue[Any]] = {"restore": self.history.restore_queue, "undo": self.history.undo_queue}
+        writers = RunningWriters(context, self.backups, queues)
+        self.succession = SuccessionService(context, self.backups, writers, end_feeds)
         self.declared_backups = DeclaredBackups(context, self.backups)
         self.automatic_backups = AutomaticBackups(context.documents, self.backups.archiver, self.backups.inventory)
         self._connect_history(context, storage)
@@ -86,13 +94,16 @@ class Features:
         self.erasures = ErasureService(
             context,
             self.backups,
+            self.history,
             branches=BranchErasures(self.branches, self.backups.context.sleeper),
             ports=PurgePorts(checkpoints=checkpoints, retention=retention, unlink_copies=self._unlink_copies),
             close_snapshots=self._close_snapshots,
         )
 
         self.replication = create_replication(context)
-        self.backups.connect_source(SourceJobs(context, self.backups, self.replication))
+        source = SourceJobs(context, self.backups, self.replication)
+        self.backups.connect_source(source)
+        self.history.connect_source(source)
         self.cutover = CutoverService(context, backups=self.backups, replication=self.replication)
 
         self._kept_tables = KeptTables(
@@ -149,6 +160,7 @@ class Features:
         """Returns what must be called every second."""
         return [
             self.backups.tick,
+            self.history.tick,
             self._kept_tables.tick,
             self.succession.tick,
             self.declared_backups.tick,
@@ -230,7 +242,7 @@ class Features:
         self.time_travel.evict_all()
         self._inherited_log.discard()
         self._history_log.close_scans()
-        self.backups.undos.conflicts.forget_all()
+        self.history.undos.conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
         self._context.feeds.streams.end_before(self._retention.discard_before)

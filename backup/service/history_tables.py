@@ -30,7 +30,7 @@ from rewinddb.backup.recovery.queries.diff import DiffPage
 from rewinddb.backup.recovery.queries.past_access import PastAccessDenied, Viewer
 from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersions
 from rewinddb.backup.service import table_successors
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import time_to_text
 from rewinddb.backup.service.reversals import undrop_command
 from rewinddb.backup.service.vault_tasks import VaultTaskRunner

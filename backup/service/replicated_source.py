@@ -1,20 +1,17 @@
 """The interface through which backup jobs deal with tables that this server replicates from another cluster.
 
-A backup must wait until such replicas have caught up, and on a proxy a restore must write to the other cluster.
+A backup must wait until such replicas have caught up.
 Replication is in a higher layer, so `migration/source_jobs` implements this interface, and explains its terms.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Any, NamedTuple, Protocol
 
-from rewinddb.backup.service.restore.request import RestoreJob
-from rewinddb.backup.service.undo.conflict_files import ConflictFile
-from rewinddb.backup.service.undo.request import UndoJob
 from rewinddb.backup.vaults.planning.replication_gaps import GapReport
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.effect import Effect
-from rewinddb.server.jobs.queue import Job, Work
+from rewinddb.server.jobs.queue import Job
 
 
 class Proofs(NamedTuple):
@@ -60,18 +57,3 @@ class ReplicatedSource(Protocol):
 
     def gaps(self, since_ms: int) -> list[GapReport]:
         """Returns the gaps of the present replicas that reach beyond a time."""
-
-    async def restore(self, job: Job[RestoreJob], locally: Work[RestoreJob]) -> RestoreJob:
-        """Restores each table where applications read it."""
-
-    async def undo(self, job: Job[UndoJob], conflicts: ConflictFile | None) -> None:
-        """Reverts a period of one table at the source, and leaves the outcome in the job's row."""
-
-    def proxied_tables(self) -> dict[int, str]:
-        """Returns the source's URL by the ID of each replica, if applications read the source through this server."""
-
-    async def catch_up(self, job: Job[Any], table: str) -> None:
-        """Waits before an erasure until a proxied table has all acknowledged writes."""
-
-    async def delete_rows(self, job: Job[Any], keys: Mapping[int, Sequence[bytes]]) -> None:
-        """Deletes rows of the proxied tables among these at the source, and waits until that has replicated back."""

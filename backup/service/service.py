@@ -20,6 +20,7 @@ from rewinddb.backup.service.checkpoints.key_filters import KeyFilterUpdater, Lo
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.backup.service.documents import BACKUPS, TASKS, VAULTS, BackupJob, VaultDocument
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.images.backup_runner import BackupRunner, describe_backup
 from rewinddb.backup.service.images.delegation import Delegation
 from rewinddb.backup.service.images.local_capture import ServerData
@@ -30,15 +31,8 @@ from rewinddb.backup.service.peer_log import PeerLog
 from rewinddb.backup.service.peers import BackupPeers
 from rewinddb.backup.service.recovery_window import RecoveryWindow, compute_recovery_window, recovery_window_issues
 from rewinddb.backup.service.replicated_source import ReplicatedSource
-from rewinddb.backup.service.restore.history_reader import HistoryReader
-from rewinddb.backup.service.restore.index_builds import RestoredIndexBuilds
-from rewinddb.backup.service.restore.request import RESTORES, RestoreJob
-from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
-from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.service.scheduler import BackupScheduler
 from rewinddb.backup.service.summary import BackupSummary, VaultSummary
-from rewinddb.backup.service.undo.request import UNDOS
-from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
 from rewinddb.backup.service.vault_checks import VaultChecks
 from rewinddb.backup.service.vault_inventory import VaultInventory, VaultStatus, listing_interval_s
 from rewinddb.backup.service.vault_progress import VaultProgress
@@ -55,8 +49,6 @@ from rewinddb.server.context import ServerContext
 from rewinddb.server.jobs.documents import LogEvent
 from rewinddb.server.jobs.queue import Job, JobDocument, JobQueue, Work
 from rewinddb.server.jobs.sleeper import Sleeper
-from rewinddb.storage.compactions import COMPACTIONS
-from rewinddb.storage.engine_activity import is_compacting
 
 LIST_RETRY_S: Final = 10.0
 MISSING_RETRY_S: Final = 60.0
@@ -96,7 +88,6 @@ class BackupService:
         )
         shutil.rmtree(context.work_dir, ignore_errors=True)  # the scratch files of an earlier process
         self.state = archiver.LogState(server.node, server.log_store)
-        self.write_news = server.replica.destructive.news
         self.peers = BackupPeers(context.data_dir)
         self.archiver = archiver.Archiver(
             context,
@@ -142,34 +133,11 @@ class BackupService:
             check_time=server.log_time.check,
             is_branch=checkpoints.is_branch,
         )
-        self._create_restore_runners(server)
-        self._create_queues()
-
-    def _create_restore_runners(self, server: ServerContext) -> None:
-        context = self.context
-        ports = RestorePorts(
-            data=server.replica,
-            fibers=server.fibers,
-            launcher=self.launcher,
-            compactions=COMPACTIONS,
-            sleeper=context.sleeper,
-            stall_s=context.stall_s,
-            history=self.history,
-            in_thread=context.in_thread,
-            is_compacting=lambda: is_compacting(server.machine),
-        )
-        self.restores = RestoreRunner(ports, self.documents, server.machine, lambda: self._checkpoints.is_frozen)
-        self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
-        self.undos = UndoRunner(ports)
-
-    def _create_queues(self) -> None:
         self.backup_queue = self._queue(BACKUPS, self._back_up, describe_backup, self._recover_backup)
         self.task_queue = self._queue(TASKS, self.tasks.run_task, describe_task, self.tasks.recover)
-        self.restore_queue = self._queue(RESTORES, self._restore, describe_restore)
-        self.undo_queue = self._queue(UNDOS, self.undos.undo, describe_undo)
 
     def _queue[T: JobDocument](
-        self, jobs: Collection[T], work: Work[T], describe: Callable[[T], LogEvent], recover: Work[T] | None = None
+        self, jobs: Collection[T], work: Work[T], describe: Callable[[T], LogEvent], recover: Work[T]
     ) -> JobQueue[T]:
         seconds = self.launcher.seconds
         return JobQueue(jobs, self.documents, seconds=seconds, work=work, describe=describe, recover=recover)
@@ -188,7 +156,7 @@ class BackupService:
         cluster.add_handler(Control.IMAGE_REQUEST, self._image_requests.on_message)
 
     def connect_source(self, replicated: ReplicatedSource) -> None:
-        self.replicated = self._backups.replicated = self.undos.replicated = replicated
+        self.replicated = self._backups.replicated = replicated
 
     def begin(self) -> None:
         """Called when startup has written its entries. Nothing is archived before, since they may move the vaults."""
@@ -208,7 +176,6 @@ class BackupService:
             self.archiver.stop()
             self.inventory.clear()  # another server writes to the vaults now
             self._listed.clear()
-        self.restores.tick()
         self._update_key_filters()
         self._checks.tick(() if summary is None else summary.vaults)
         if self._image_requests is not None:
@@ -325,10 +292,6 @@ class BackupService:
         )
 
     # -- internals
-
-    async def _restore(self, job: Job[RestoreJob]) -> RestoreJob:
-        locally = self.restores.restore
-        return await (locally(job) if self.replicated is None else self.replicated.restore(job, locally))
 
     async def _back_up(self, job: Job[BackupJob]) -> BackupJob:
         return await self._with_retention(job, self._backups.back_up)

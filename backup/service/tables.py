@@ -1,8 +1,8 @@
 """The system tables through which any driver starts and monitors backups.
 
-    backups  backup_tasks  restores  undos   jobs: insert to start, watch with `changes()`, delete to cancel or forget
-    vaults  backup_schedules                 settings: insert, update, delete
-    backup_log                               events; read only
+    backups  backup_tasks      jobs: insert to start, watch with `changes()`, delete to cancel or forget
+    vaults  backup_schedules   settings: insert, update, delete
+    backup_log                 events; read only
 
 A user may insert a row only with the permissions for the operation that it requests.
 """
@@ -24,12 +24,9 @@ from rewinddb.backup.service.documents import (
     parse_task,
     parse_vault,
 )
-from rewinddb.backup.service.history_tables import history_tables
 from rewinddb.backup.service.promised_images import record_images
 from rewinddb.backup.service.recovery_window import restorable_table
-from rewinddb.backup.service.restore.request import restores_table
 from rewinddb.backup.service.service import BackupService
-from rewinddb.backup.service.undo.request import undos_table
 from rewinddb.backup.vaults.format.access import ACCESS_FIELDS, check_no_secrets
 from rewinddb.backup.vaults.format.locations import directory_creation_error, location_conflict
 from rewinddb.model.documents import Row, replace, to_datum
@@ -73,10 +70,6 @@ def backup_tables(service: BackupService, is_enabled: bool = True) -> list[Syste
     return [
         job_table(service.backup_queue, backup, failed="backup failed", rows=backup_rows),
         job_table(service.task_queue, task, failed="task failed"),
-        restores_table(service.restore_queue),
-        undos_table(service.undo_queue),
-        service.undos.conflicts.table(),
-        *history_tables(service.history, service.tasks, service.write_news.latest_ms),
         restorable_table(service.recovery_window, documents.now_ms, service.replication_gaps),
         _table(VAULTS.name, vault_rows, write_vault, is_leader_only=True),
         _table(SCHEDULES.name, service.scheduler.rows, write_schedule),

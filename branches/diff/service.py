@@ -18,8 +18,8 @@ from twisted.internet.threads import deferToThread
 
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.history_tables import OnProgress, computed_table, running_key, with_progress
-from rewinddb.backup.service.restore.history_reader import HistoryReader
 from rewinddb.branches.diff.ancestry import Position, spans_between
 from rewinddb.branches.diff.report import BranchDiff, DiffBranches, LogRange, Side
 from rewinddb.branches.process import DESCRIBE_LOG

@@ -37,7 +37,7 @@ from rewinddb.server.jobs.queue import Job, JobDocument, Work
 
 
 class SourceJobs:
-    """Implements `ReplicatedSource`, which documents the methods."""
+    """Implements `ReplicatedSource` and `ProxiedSource`, which document the methods."""
 
     def __init__(self, server: ServerContext, backups: BackupService, replication: ReplicationService) -> None:
         self._documents = server.documents

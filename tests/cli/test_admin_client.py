@@ -29,5 +29,5 @@ def test_interrupt_cancels_only_a_job_without_effect(world, is_in_time):  # noqa
             client.run_job("restores", request, "", quiet=True)
     else:
         assert client.run_job("restores", request, "", quiet=True)["state"] == "successful"
-    world.until(lambda: world.service.restore_queue.running is None)
+    world.until(lambda: world.history_service.restore_queue.running is None)
     assert ("copy" in world.ask(r.table_list())) != is_in_time

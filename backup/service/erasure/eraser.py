@@ -16,6 +16,7 @@ from rewinddb.backup.service.erasure.key_versions import CountVersions, KeyGroup
 from rewinddb.backup.service.erasure.past_tables import FindTables, PastTables, UnreadHistory, derived_index
 from rewinddb.backup.service.erasure.related_tables import Coverage, TableGraph
 from rewinddb.backup.service.erasure.request import ErasureJob
+from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.catalog import Catalog
 from rewinddb.model.documents import replace
@@ -52,9 +53,10 @@ class PlannedErasure(NamedTuple):
 
 
 class Eraser:
-    def __init__(self, server: ServerContext, backups: BackupService) -> None:
+    def __init__(self, server: ServerContext, backups: BackupService, history: HistoryService) -> None:
         self._server = server
         self._backups = backups
+        self._history = history
         self._inheriting = DeferredLock()
 
     @asynccontextmanager
@@ -165,13 +167,13 @@ class Eraser:
 
     async def inherit(self, erasures: Sequence[Erasure]) -> None:
         """Applies in a branch those of its server's erasures that it lacks. Raises RewindError."""
-        server, backups = self._server, self._backups
+        server, history = self._server, self._history
         async with self._inheriting:
             known = server.machine.catalog.documents(ERASURE_LIST.name)
             missing = [erasure for erasure in erasures if erasure.id not in known]
             if not missing:
                 return
-            async with self.holding(backups.restore_queue, backups.undo_queue):
+            async with self.holding(history.restore_queue, history.undo_queue):
                 past = await self.read_tables()
                 if past.unread:
                     raise RewindError(past.unread[0].message)

@@ -30,6 +30,7 @@ from rewinddb.backup.service.erasure.report import Findings, joined_reports
 from rewinddb.backup.service.erasure.request import ERASURES, ErasureJob, Remainder
 from rewinddb.backup.service.erasure.selected_rows import NamedKeys, SelectedRows
 from rewinddb.backup.service.erasure.vault_jobs import FindOtherClusters, OtherCluster
+from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.vaults.archiving.writers import ServerJob
 from rewinddb.model.documents import replace
@@ -69,13 +70,21 @@ class _CountedVersions:
 class ErasureRunner:
     """`selections` has those of the jobs that have not started, by job ID."""
 
-    def __init__(self, server: ServerContext, backups: BackupService, eraser: Eraser, member: MemberErasures) -> None:
+    def __init__(
+        self,
+        server: ServerContext,
+        backups: BackupService,
+        history: HistoryService,
+        eraser: Eraser,
+        member: MemberErasures,
+    ) -> None:
         self.selections: dict[str, RepairSelection] = {}
         self.delivery = ListDelivery(backups)
         self.purges = PurgeRunner(server, backups, eraser, member)
         self._server = server
         self._documents = server.documents
         self._backups = backups
+        self._history = history
         self._eraser = eraser
         self._member = member
         self._new_secret = secrets.token_hex(SECRET_BYTES)  # for the first erasure of the cluster
@@ -85,14 +94,14 @@ class ErasureRunner:
         selection = self.selections.pop(job.id, None)
         if selection is None:
             raise RewindError(KEYS_LOST, "Run it again.")
-        backups, row = self._backups, job.row
+        backups, history, row = self._backups, self._history, job.row
         job.row = replace(row, phase="finding the tables")
         if selection.where and self._proxied():
             raise RewindError(
                 "`where` is not available on a proxy of another cluster.", "Erase the rows by their keys."
             )
-        if backups.replicated is not None:
-            await backups.replicated.catch_up(job, row.table)
+        if history.source is not None:
+            await history.source.catch_up(job, row.table)
         past = await job.wait_for(self._eraser.read_tables())
         unread = [one.message for one in past.unread]
         self._others = {}
@@ -113,12 +122,12 @@ class ErasureRunner:
             obstacles = remains.obstacles_to_dropped(chain(*self._others.values())) if row.dropped else ()
             self._check_purge([*unread, *obstacles, *await self._wait_for_room(job, covered)])
         if row.dry_run:
-            if backups.replicated is not None:
-                await backups.replicated.delete_rows(job, dict.fromkeys(covered, ()))
+            if history.source is not None:
+                await history.source.delete_rows(job, dict.fromkeys(covered, ()))
             return replace(job.row, phase=None, warnings=[*job.row.warnings, *unread])
         job.row = replace(job.row, phase="waiting for restores and undos")
         await self._wait_for_earlier_repairs(job)
-        async with self._eraser.holding(backups.restore_queue, backups.undo_queue, check=job.check_cancelled):
+        async with self._eraser.holding(history.restore_queue, history.undo_queue, check=job.check_cancelled):
             _, named = await self._preview(job, past, parts, counted, lambda vault: True)  # they may have made copies
             if row.purge:
                 self._check_purge([])
@@ -167,7 +176,7 @@ class ErasureRunner:
 
     async def _delete_at_source(self, job: Job[ErasureJob], past: PastTables, keys: NamedKeys) -> None:
         """Replicas are read-only, so their rows must be gone before the entry that erases their past."""
-        replicated, proxied, data = self._backups.replicated, self._proxied(), self._server.replica
+        replicated, proxied, data = self._history.source, self._proxied(), self._server.replica
         if replicated is None or not proxied:
             return
         rows: dict[int, list[bytes]] = {}
@@ -181,7 +190,7 @@ class ErasureRunner:
             raise RewindError("The rows were deleted, but an application wrote them again. Their past was not erased.")
 
     def _proxied(self) -> dict[int, str]:
-        return {} if self._backups.replicated is None else self._backups.replicated.proxied_tables()
+        return {} if self._history.source is None else self._history.source.proxied_tables()
 
     def _remains_at_source(self, covered: Collection[int]) -> list[Remainder]:
         urls = {url for table_id, url in self._proxied().items() if table_id in covered}

@@ -7,6 +7,7 @@ from rewinddb.backup.service.erasure.local_purge import LocalPurge, PurgePorts
 from rewinddb.backup.service.erasure.member import Branches, MemberErasures
 from rewinddb.backup.service.erasure.request import ERASURES, erasures_table
 from rewinddb.backup.service.erasure.runner import ErasureRunner, describe_erasure
+from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.service import BackupService
 from rewinddb.model.erasure import ERASURE_LIST, Erasure
 from rewinddb.server.context import ServerContext
@@ -21,14 +22,15 @@ class ErasureService:
         self,
         server: ServerContext,
         backups: BackupService,
+        history: HistoryService,
         *,
         branches: Branches,
         ports: PurgePorts,
         close_snapshots: Callable[[], None],
     ) -> None:
         self.member = MemberErasures(server, LocalPurge(server, backups, ports), branches, close_snapshots)
-        self._eraser = Eraser(server, backups)
-        self._runner = runner = ErasureRunner(server, backups, self._eraser, self.member)
+        self._eraser = Eraser(server, backups, history)
+        self._runner = runner = ErasureRunner(server, backups, history, self._eraser, self.member)
         queue = JobQueue(
             ERASURES, server.documents, seconds=server.launcher.seconds, work=runner.run, describe=describe_erasure
         )

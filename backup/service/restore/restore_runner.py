@@ -34,8 +34,8 @@ from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.recovery.reading.restore_plan import MAX_REPLANS
 from rewinddb.backup.recovery.reading.target_scan import PastTable
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
+from rewinddb.backup.service.history_reader import BEYOND_HISTORY, HistoryReader, NamedSource
 from rewinddb.backup.service.restore import index_builds
-from rewinddb.backup.service.restore.history_reader import BEYOND_HISTORY, HistoryReader, NamedSource
 from rewinddb.backup.service.restore.in_place import InPlace
 from rewinddb.backup.service.restore.request import (
     RestoreJob,

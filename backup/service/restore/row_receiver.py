@@ -20,7 +20,7 @@ from twisted.python.failure import Failure
 
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, chunk_file
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.restore.job_space import JobSpace
 from rewinddb.backup.service.restore.writing import PipelinedData, ReceivedChunk
 from rewinddb.model.errors import DiskFull, ReqlError, RewindError

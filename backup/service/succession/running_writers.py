@@ -1,6 +1,6 @@
 """Lets the queries and jobs that have begun to write finish before a demotion, so that none is applied in part."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
@@ -15,12 +15,15 @@ DRAIN_TIMEOUT_S: Final = 60.0
 
 
 class RunningWriters:
-    """Finds and waits for the queries, restores and undos that are writing on this server."""
+    """Finds and waits for the queries, restores and undos that are writing on this server.
 
-    def __init__(self, server: ServerContext, backups: BackupService) -> None:
+    `queues` has those of the jobs that write rows, by the name of their kind.
+    """
+
+    def __init__(self, server: ServerContext, backups: BackupService, queues: Mapping[str, JobQueue[Any]]) -> None:
         self._server = server
         self._sleeper = backups.context.sleeper
-        self._queues: dict[str, JobQueue[Any]] = {"restore": backups.restore_queue, "undo": backups.undo_queue}
+        self._queues = queues
 
     def hold_jobs(self, change: int) -> None:
         """Keeps restores and undos from starting if `change` is 1, and releases that hold if it is -1."""

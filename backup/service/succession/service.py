@@ -45,7 +45,9 @@ class SuccessionService:
     Call `tick` once per second. `end_feeds` fails the changefeeds of all the server's processes.
     """
 
-    def __init__(self, server: ServerContext, backups: BackupService, end_feeds: Callable[[], None]) -> None:
+    def __init__(
+        self, server: ServerContext, backups: BackupService, writers: RunningWriters, end_feeds: Callable[[], None]
+    ) -> None:
         self._server = server
         self._backups = backups
         self._end_feeds = end_feeds
@@ -53,7 +55,6 @@ class SuccessionService:
         self._rivals = Rivals(backups, self.fence, self._driver_address)
         self._delivery = ClaimDelivery(backups, self.fence, self._rivals)
         self._handover = HandoverRecorder(backups, self.fence, self._rivals)
-        writers = RunningWriters(server, backups)
         self.startup_check = StartupCheck(server, self.fence, writers.hold_jobs)
         documents = server.documents
         seconds, changer = server.launcher.seconds, RoleChanger(backups, self.fence, self._rivals, writers)

@@ -22,7 +22,7 @@ from typing import Any, Final
 from twisted.internet.defer import Deferred
 from twisted.internet.threads import deferToThread
 
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import target_text
 from rewinddb.backup.service.time_travel import rebuild_jobs
 from rewinddb.backup.service.time_travel.lookups import RowLookups

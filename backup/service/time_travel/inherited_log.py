@@ -16,7 +16,7 @@ from typing import Final
 import msgspec
 from twisted.internet.defer import Deferred
 
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.time_travel.log_jobs import CopyLog, LogBlock
 from rewinddb.backup.service.time_travel.rows import SharedResult
 from rewinddb.model.errors import ReqlOpFailedError

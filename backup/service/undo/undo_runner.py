@@ -21,9 +21,9 @@ from rewinddb.backup.recovery.queries.row_histories import ReadRowHistories
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoFilter
 from rewinddb.backup.recovery.reading.history_source import HistorySource
 from rewinddb.backup.service.documents import VAULTS
+from rewinddb.backup.service.history_reader import POLL_S, NamedSource
+from rewinddb.backup.service.proxied_source import ProxiedSource
 from rewinddb.backup.service.recent_writes import LogReleased
-from rewinddb.backup.service.replicated_source import ReplicatedSource
-from rewinddb.backup.service.restore.history_reader import POLL_S, NamedSource
 from rewinddb.backup.service.restore.request import find_table
 from rewinddb.backup.service.restore.row_receiver import RestorePorts, RowReceiver
 from rewinddb.backup.service.restore.writing import PipelinedData
@@ -79,7 +79,7 @@ PROXIED_WARNING: Final = (
 
 class UndoRunner:
     def __init__(self, ports: RestorePorts) -> None:
-        self.replicated: ReplicatedSource | None = None
+        self.replicated: ProxiedSource | None = None
         self._ports = ports
         self._history = ports.history
         self.conflicts = ConflictFiles(ports.history.scratch_dir, ports.launcher.call_later)

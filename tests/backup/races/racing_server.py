@@ -73,7 +73,12 @@ class RacingServer(FakeServer):
         )
         ports = PurgePorts(checkpoints=self.checkpoints, retention=self._retention, unlink_copies=lambda: None)
         self.erasures = ErasureService(
-            self.server_context, self.service, branches=NO_BRANCHES, ports=ports, close_snapshots=lambda: None
+            self.server_context,
+            self.service,
+            self.history_service,
+            branches=NO_BRANCHES,
+            ports=ports,
+            close_snapshots=lambda: None,
         )
 
     def _release_log(self):

@@ -5,8 +5,8 @@ from contextlib import nullcontext
 import pytest
 
 from rewinddb.backup.recovery.reading import restore_plan
+from rewinddb.backup.service import history_reader
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
-from rewinddb.backup.service.restore import history_reader
 from rewinddb.backup.vaults.archiving import lease_tokens
 from rewinddb.backup.vaults.format import writable
 from rewinddb.model.errors import ReqlError, RewindError

@@ -20,6 +20,7 @@ from rewinddb.app.worker import run_job
 from rewinddb.backup.service import archiver
 from rewinddb.backup.service.checkpoints.directory import CheckpointDirectory
 from rewinddb.backup.service.checkpoints.lifecycle import CheckpointClocks, CheckpointLimits, CheckpointManager
+from rewinddb.backup.service.history_service import HistoryService
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.tables import backup_tables
 from rewinddb.conf.settings import Backup
@@ -261,7 +262,8 @@ class FakeServer(SmallWorld):
         self.service = BackupService(
             self.server_context, checkpoints=self.checkpoints, log_limit=lambda: self.room_for_log, in_thread=in_thread
         )
-        for table in backup_tables(self.service, takes_vaults):
+        self.history_service = HistoryService(self.server_context, self.service)
+        for table in (*backup_tables(self.service, takes_vaults), *self.history_service.tables()):
             self.system.add(table)
 
     def propose(self, effects: list[Effect]) -> None:
@@ -306,6 +308,7 @@ class FakeServer(SmallWorld):
         self.machine.build_step()
         self.checkpoints.tick()
         self.service.tick()
+        self.history_service.tick()
         self.documents.queues.tick()
 
     def pass_time(self, seconds: float) -> None:

@@ -353,7 +353,7 @@ def test_leader_drops_the_leftovers_of_a_crashed_restore(filled):
     world = world.again()
     assert [database.uuid for database in scratch_databases(world.machine.catalog)] == [leftover]
     world.apply((Kind.CREATE_DATABASE, running, f"{SCRATCH_NAME}2"))
-    world.service.restores._scratch = ScratchTables(running)
+    world.history_service.restores._scratch = ScratchTables(running)
     world.until(lambda: [database.uuid for database in scratch_databases(world.machine.catalog)] == [running])
     assert 900 not in world.machine.catalog.tables
     assert "t" in world.ask(r.table_list())
@@ -466,12 +466,12 @@ def test_tables_of_a_running_restore_are_no_leftovers(filled, monkeypatch):
     seen, swept, send = [], threading.Event(), ThreadWorker.say
 
     def sweep_again(_):
-        running = world.service.restores._scratch
+        running = world.history_service.restores._scratch
         under_way = [database.uuid for database in scratch_databases(world.machine.catalog)]
         if running is not None and under_way:
             seen.append(under_way == [running.uuid])
-            world.service.restores._has_swept = False
-            world.service.restores.tick()
+            world.history_service.restores._has_swept = False
+            world.history_service.restores.tick()
             swept.set()
 
     def send_slowly(worker, message):

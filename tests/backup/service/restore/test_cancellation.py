@@ -19,7 +19,7 @@ def test_cancellation_after_the_commit_does_not_fail_the_restore(world, monkeypa
         position = propose(payload)
         table = world.machine.catalog.databases["test"].tables["t"]
         if not cancelled and b"old" in world.machine.store.get(table.table_id, primary_key_bytes(1)):
-            world.service.restore_queue.running.cancel(RewindError("It was cancelled."))
+            world.history_service.restore_queue.running.cancel(RewindError("It was cancelled."))
             cancelled.append(True)
         return position
 

@@ -26,7 +26,7 @@ def dropped(world, monkeypatch):
 
     def on_catalog(effect):
         if effect[0] == Kind.CREATE_INDEX:
-            world.service.restored_indexes.on_index_created(lambda: world.wakes.append(True))
+            world.history_service.restored_indexes.on_index_created(lambda: world.wakes.append(True))
 
     world.machine.on_catalog = on_catalog
     world.ask(r.table_create("t"))

@@ -16,7 +16,7 @@ from rewinddb.backup.recovery.restore.chunk_transfer import ChunksTaken, send_ch
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import BACKUPS, VAULTS, BackupJob, StoredImage, parse_vault
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.restore.request import RestoreJob
 from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts

@@ -7,7 +7,7 @@ from rethinkdb import r
 
 from rewinddb.backup.recovery.queries.undo_targets import TargetsFound, UndoneQuery
 from rewinddb.backup.recovery.queries.unselected_writes import Boundary, CountOlderWrites, ShapeFilter, UnselectedWrites
-from rewinddb.backup.service.restore.history_reader import HistoryReader
+from rewinddb.backup.service.history_reader import HistoryReader
 from rewinddb.backup.service.undo.undo_runner import MAX_VAULT_SEARCH_S
 from rewinddb.cli.undo_report import format_undo
 from rewinddb.model.documents import to_datum

@@ -11,7 +11,7 @@ from rewinddb.backup.recovery.queries.restore_jobs import DiffTargets, FindVersi
 from rewinddb.backup.recovery.reading.checkpoints import Checkpoint
 from rewinddb.backup.service.checkpoints.lifecycle import RetainedHistory
 from rewinddb.backup.service.documents import VAULTS, parse_vault
-from rewinddb.backup.service.restore.history_reader import ARCHIVE_WAIT_S, LABEL_WAIT_S, HistoryReader
+from rewinddb.backup.service.history_reader import ARCHIVE_WAIT_S, LABEL_WAIT_S, HistoryReader
 from rewinddb.backup.service.time_travel.rebuild_jobs import ReadCatalog
 from rewinddb.backup.vault_requests import ProbeVault
 from rewinddb.backup.vaults.format.plan import LogEndsEarly, NoBaseImage

@@ -1,0 +1,65 @@
+"""Runs the restores and undos of a running server, and serves the system tables that show its past."""
+
+from rewinddb.backup.service.history_tables import history_tables
+from rewinddb.backup.service.proxied_source import ProxiedSource
+from rewinddb.backup.service.restore.index_builds import RestoredIndexBuilds
+from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, restores_table
+from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
+from rewinddb.backup.service.restore.row_receiver import RestorePorts
+from rewinddb.backup.service.service import BackupService
+from rewinddb.backup.service.undo.request import UNDOS, undos_table
+from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
+from rewinddb.server.context import ServerContext
+from rewinddb.server.jobs.queue import Job, JobQueue
+from rewinddb.server.system_tables import SystemTable
+from rewinddb.storage.compactions import COMPACTIONS
+from rewinddb.storage.engine_activity import is_compacting
+
+
+class HistoryService:
+    """Call `tick` once per second on the reactor thread."""
+
+    def __init__(self, server: ServerContext, backups: BackupService) -> None:
+        self._server = server
+        self._backups = backups
+        self.source: ProxiedSource | None = None
+        context, documents, seconds = backups.context, server.documents, server.launcher.seconds
+        ports = RestorePorts(
+            data=server.replica,
+            fibers=server.fibers,
+            launcher=server.launcher,
+            compactions=COMPACTIONS,
+            sleeper=context.sleeper,
+            stall_s=context.stall_s,
+            history=backups.history,
+            in_thread=context.in_thread,
+            is_compacting=lambda: is_compacting(server.machine),
+        )
+        self.restores = RestoreRunner(ports, documents, server.machine, lambda: backups.history.checkpoints.is_frozen)
+        self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
+        self.undos = UndoRunner(ports)
+        self.restore_queue = JobQueue(
+            RESTORES, documents, seconds=seconds, work=self._restore, describe=describe_restore
+        )
+        self.undo_queue = JobQueue(UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo)
+
+    def tables(self) -> list[SystemTable]:
+        """Returns the tables of the jobs, and those that query the past."""
+        return [
+            restores_table(self.restore_queue),
+            undos_table(self.undo_queue),
+            self.undos.conflicts.table(),
+            *history_tables(
+                self._backups.history, self._backups.tasks, self._server.replica.destructive.news.latest_ms
+            ),
+        ]
+
+    def connect_source(self, source: ProxiedSource) -> None:
+        self.source = self.undos.replicated = source
+
+    def tick(self) -> None:
+        self.restores.tick()
+
+    async def _restore(self, job: Job[RestoreJob]) -> RestoreJob:
+        locally = self.restores.restore
+        return await (locally(job) if self.source is None else self.source.restore(job, locally))
