@@ -2,9 +2,9 @@
 
 `test_failover_drills.py` mixes these with faults on larger clusters.
 """
+# ruff: noqa: F811
 
 import json
-from contextlib import ExitStack
 
 import pytest
 import requests
@@ -13,7 +13,17 @@ from rethinkdb.errors import ReqlOpFailedError, ReqlOpIndeterminateError, ReqlPe
 
 from integration import DEADLINE_S
 from integration.kit.cli import run_cli
-from integration.kit.standbys import Standby
+from integration.kit.failovers import (
+    STATE,
+    TABLE,
+    follow,  # noqa: F401  (a fixture)
+    issues,
+    on,
+    primary,  # noqa: F401  (a fixture)
+    promote,
+    put,
+    url,  # noqa: F401  (a fixture)
+)
 from integration.kit.stores import BUCKET, s3  # noqa: F401  (a fixture)
 from integration.kit.vaults import SYSTEM, add_vault, done, remount, restored_rows, shipped, vault
 from integration.kit.waiting import wait_until
@@ -22,59 +32,11 @@ from rewinddb.app.standby.files import StandbyFiles
 
 pytestmark = pytest.mark.not_deployed("it starts a standby or a successor beside its server")
 
-TABLE = r.table("t")
-STATE = SYSTEM.table("succession")[0]
-
-
-def on(server, *words, expect=0):
-    return json.loads(run_cli(*words, "-c", f"127.0.0.1:{server.port}", "--json", expect=expect).stdout)
-
-
-def issues(conn):
-    return {row["type"]: row for row in SYSTEM.table("current_issues").run(conn)}
-
-
-def put(conn, author, *keys):
-    assert not TABLE.insert([{"id": key, "by": author} for key in keys], conflict="replace").run(conn)["errors"]
-
 
 def assert_read_only(conn):
     for write in (TABLE.insert({"id": "refused"}), TABLE.insert({}, durability="soft"), r.table_create("refused")):
         with pytest.raises(ReqlOpFailedError, match="read-only"):
             write.run(conn)
-
-
-@pytest.fixture
-def url(tmp_path):
-    return (tmp_path / "vault").as_uri()
-
-
-@pytest.fixture
-def primary(start, url):
-    server = start("--readers", "0")
-    with server.connect() as conn:
-        r.table_create("t").run(conn)
-        add_vault(conn, url)
-        done(conn)
-    return server
-
-
-@pytest.fixture
-def follow(tmp_path, url):
-    """Starts a standby, and waits until it follows."""
-    with ExitStack() as stack:
-
-        def follow(name, *flags, url=url):
-            standby = stack.enter_context(Standby(tmp_path / name, url, *flags))
-            standby.wait_for(0)
-            return standby
-
-        yield follow
-
-
-def promote(standby, *flags):
-    result = json.loads(run_cli("standby", "promote", "--data-dir", standby.directory, "--json", *flags).stdout)
-    return result, standby.connect()
 
 
 def test_demoted_cluster_serves_only_reads_and_administration_until_it_is_promoted(start, url, tmp_path):
@@ -331,7 +293,7 @@ def test_diverged_writes_are_rescued_where_the_successor_has_not_changed_the_row
 
 
 @pytest.mark.extended
-def test_failover_and_return_on_s3(start, follow, tmp_path, s3):  # noqa: F811
+def test_failover_and_return_on_s3(start, follow, tmp_path, s3):
     url, options, key, config = f"s3://{BUCKET}/failover", tmp_path / "s3.json", tmp_path / "key", tmp_path / "s.yaml"
     options.touch(0o600)
     options.write_text(json.dumps(s3[0]))

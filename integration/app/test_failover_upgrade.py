@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 from rethinkdb import r
 
-from integration.app.test_failover import STATE, TABLE, issues, on, promote, put
 from integration.kit.clusters import Cluster
+from integration.kit.failovers import STATE, TABLE, issues, on, promote, put
 from integration.kit.releases import Release
 from integration.kit.standbys import Standby
 from integration.kit.vaults import SYSTEM, add_vault, done, restored_rows, shipped
@@ -17,9 +17,13 @@ from rewinddb.app.server_process import COMMAND
 
 pytestmark = pytest.mark.release
 
+RELEASE_0_4_0 = Release("9e141138")
+RELEASE_0_5_0 = Release("2b62f65e")
+
 
 def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
-    previous, url = Release("9e141138").install(), (tmp_path / "vault").as_uri()
+    """Under 0.4.0, a standby was promoted as a test and wrote to the vault, while the cluster kept running."""
+    previous, url = RELEASE_0_4_0.install(), (tmp_path / "vault").as_uri()
     options = {"is_proxied": False, "commands": [previous]}
     with closing(Cluster(tmp_path, "--readers", "0", **options)) as cluster:
         members = cluster.grow(3).members
@@ -54,7 +58,8 @@ def test_old_failover_test_is_an_issue_that_one_command_settles(tmp_path):
 
 
 def test_backups_from_before_an_old_switchover_expire_only_once_it_is_settled(start, tmp_path):
-    previous, url = Release("2b62f65e").install(), (tmp_path / "vault").as_uri()
+    """The switchover ran under 0.5.0. The new cluster keeps the older backups until `rewinddb promote` confirms it."""
+    previous, url = RELEASE_0_5_0.install(), (tmp_path / "vault").as_uri()
     old = start("--readers", "0", command=previous)
     with old.connect() as conn:
         r.table_create("t").run(conn)

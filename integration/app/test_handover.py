@@ -9,8 +9,8 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlDriverError
 
-from integration.app.test_failover import STATE, TABLE, follow, issues, on, primary, promote, put, url  # noqa: F401
 from integration.kit.cli import run_cli
+from integration.kit.failovers import STATE, TABLE, follow, issues, on, primary, promote, put, url  # noqa: F401
 from integration.kit.faults.patches import patched
 from integration.kit.vaults import SYSTEM, add_vault, done, shipped
 from integration.kit.waiting import wait_until

@@ -8,10 +8,10 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
+from integration.kit.constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
 from integration.kit.driver_tools import driver_tool
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
-from integration.reql.test_constraints import PAUSED, RUNNING, T, cli, constraints, create, newest_query  # noqa: F401
 from rewinddb.app.server_process import COMMAND
 
 IGNORING_SERVER = """

@@ -18,28 +18,14 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.kit.cli import run_cli
 from integration.kit.deployed.stand_in import share_login
 from integration.kit.driver_tools import driver_tool
+from integration.kit.dump_commands import command
 from integration.kit.waiting import wait_until
-from rewinddb.app.server_process import COMMAND
 from rewinddb.model.rethinkdb.function_blob import encode_index_function, field_function
 
 RAW = {"time_format": "raw", "binary_format": "raw"}
 CITIES = ["Oslo", "Rome", "Bonn"]
-
-
-def command(server, subcommand, *arguments, cwd, expect=0, data=None, binary=False):
-    """Runs a subcommand and returns its standard output and error. With `data`, it is a process that reads a pipe."""
-    words = [subcommand, "-c", f"127.0.0.1:{server.port}", *map(str, arguments)]
-    if data is None:
-        result = run_cli(*words, expect=expect, cwd=cwd)
-        output, errors = result.stdout_bytes, result.stderr_bytes
-    else:
-        done = subprocess.run([*COMMAND, *words], cwd=cwd, input=data, capture_output=True, timeout=DEADLINE_S)
-        output, errors = done.stdout, done.stderr
-        assert done.returncode == expect, (done.returncode, output, errors)
-    return output if binary else output.decode(), errors.decode()
 
 
 def official(server, tool, *arguments, cwd):

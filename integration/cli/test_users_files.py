@@ -12,8 +12,8 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S
-from integration.cli.test_dump_commands import command
 from integration.kit.clusters import free_port
+from integration.kit.dump_commands import command
 from integration.kit.waiting import wait_until
 
 ROWS = [{"id": n, "text": "x" * 200} for n in range(20000)]

@@ -1,8 +1,6 @@
 """Clusters of real servers: joining, consistency under faults, and replacement of members."""
 
 import itertools
-import json
-import random
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -11,8 +9,8 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
-from integration.kit.cli import run_cli
 from integration.kit.cluster_clients import TABLES, prepare, run_clients
+from integration.kit.cluster_logs import SHORT_LOG, command, fill, first_segment, settings
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster, Faults
 from integration.kit.deployed.deployment import SecureCluster
 from integration.kit.every_query import ask_every_leader, lose_entries
@@ -84,28 +82,6 @@ def state_of(member):
         return str([list(table.run(conn)) for table in tables])
 
 
-def settings(folder, text):
-    """A settings file for all servers of a cluster."""
-    path = folder / "settings.yaml"
-    path.write_text(text)
-    return "--config", str(path)
-
-
-SHORT_LOG = """
-log: {segment_bytes: 1_048_576, retain_bytes: 0, catch_up_bytes: 1_048_576}
-storage: {flush_interval_ms: 500, cache_bytes: 67_108_864}
-"""
-
-
-def fill(conn, table, megabytes, first=0):
-    """Inserts incompressible rows of 10 KB and returns their number."""
-    rng = random.Random(first)
-    for batch in range(first, first + megabytes):
-        rows = [{"id": batch * 100 + n, "kind": n % 7, "noise": rng.randbytes(5000).hex()} for n in range(100)]
-        assert table.insert(rows, durability="soft").run(conn)["inserted"] == 100
-    return megabytes * 100
-
-
 def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_path):
     cluster = cluster_of(3, *settings(tmp_path, SHORT_LOG))
     with cluster.leader().connect() as conn:
@@ -137,16 +113,6 @@ def test_lagging_member_gets_a_snapshot_while_the_leader_serves(cluster_of, tmp_
     with late.connect() as conn:
         wait_until(lambda: outdated.count().run(conn) == rows, "all rows after the restart")
     print(f"longest point get while a snapshot was sent: {longest * 1000:.0f} ms")  # noqa: T201
-
-
-def first_segment(member):
-    return min(path.name for path in (member.folder / "log").glob("*.wal") if not path.name.startswith("spare"))
-
-
-def command(member, *arguments, codes=(0,)):
-    """Returns the JSON output of a subcommand, or its error."""
-    result = run_cli(*arguments, "--json", "-c", f"127.0.0.1:{member.driver_port}", expect=codes)
-    return json.loads(result.stdout) if result.stdout else result.stderr
 
 
 def test_lost_server_is_replaced(cluster_of):

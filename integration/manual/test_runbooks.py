@@ -9,30 +9,13 @@ from rethinkdb import r
 
 from integration.kit.cli import run_cli
 from integration.kit.waiting import wait_until
+from integration.manual.runbooks import INSTALL, STATUS, runbook
 from integration.manual.stateful_set import KUBELET_TLS, StatefulSet
-from tests.manual.code_blocks import read_blocks
 
 pytestmark = pytest.mark.needs("openssl")
 
 SYSTEM = r.db("rethinkdb")
 ROLL_OUT = "kubectl rollout status statefulset rewinddb"
-
-
-def runbook(heading):
-    """The blocks of commands below a heading, each a list of lines."""
-    blocks = [*read_blocks("docs/disaster-recovery.md"), *read_blocks("docs/deployment.md")]
-    return [block.code.replace("\\\n", "").splitlines() for block in blocks if block.heading == heading]
-
-
-def certificate_commands():
-    """Those for Linux machines, with the directory and the names that the page gives for Kubernetes."""
-    names = "DNS:localhost,DNS:rewinddb-driver,DNS:rewinddb-driver.default.svc"
-    text = "\n".join(line for block in runbook("Create the secrets") for line in block)
-    text = re.sub(r"DNS:\S+", names, text).replace("/etc/rewinddb", "secrets").replace("~/", "")
-    return ["mkdir -m 700 secrets", *re.findall(r"openssl req .*", text)]
-
-
-*INSTALL, STATUS = [*certificate_commands(), *runbook("Three servers on Kubernetes")[0]]
 
 
 @pytest.fixture

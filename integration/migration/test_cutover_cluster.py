@@ -4,7 +4,7 @@ import pytest
 
 from integration.kit.replication import SHOP
 from integration.kit.rethinkdb_process import RethinkDB
-from integration.migration.test_cutover_crashes import BACK, OVER, VICTIMS, kill_at_each, make_tables
+from integration.migration.cutover_crashes import BACK, OVER, VICTIMS, kill_at_each, make_tables
 
 pytestmark = pytest.mark.needs("rethinkdb")
 

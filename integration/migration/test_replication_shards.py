@@ -9,7 +9,7 @@ from integration.kit.replication import SHOP, in_sync, rewinddb, same, status
 from integration.kit.rethinkdb_process import RethinkDB
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
-from integration.migration.test_replication_stress import COUNTED, DELETED, KEYS, WRITERS, write
+from integration.migration.random_writers import COUNTED, DELETED, KEYS, WRITERS, write
 
 pytestmark = pytest.mark.needs("rethinkdb")
 

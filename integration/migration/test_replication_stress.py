@@ -1,6 +1,5 @@
 """Replication converges after random writes with cut connections, a killed source and feed overflows."""
 
-import random
 import signal
 import socket
 import threading
@@ -17,14 +16,11 @@ from rethinkdb.errors import ReqlError
 from integration.kit.faults.patches import patched
 from integration.kit.replication import SHOP, follow, in_sync, rewinddb, same, status
 from integration.kit.waiting import wait_until
+from integration.migration.random_writers import COUNTED, DELETED, KEYS, WRITERS, write
 from rewinddb.app.server_process import COMMAND
 
-KEYS = 300
 DROPPED_KEY = -1  # of a row whose change the overflow drops
-WRITERS = 3
 OVERFLOW_ROWS = 3000  # three times what the patch `short_feeds` lets the source keep for a slow reader
-COUNTED = SHOP.table("counted")  # rows whose numbers only grow
-DELETED = SHOP.table("deleted")
 
 
 class Wire:
@@ -69,23 +65,6 @@ class Wire:
         for end in (source, target):
             with suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
-
-
-def write(source, seed, is_over, acknowledged):
-    """Writes randomly until stopped, and appends (key, number) of each acknowledged update to `acknowledged`."""
-    rng = random.Random(seed)
-    while not is_over.is_set():
-        with suppress(ReqlError), source.connect() as conn:
-            while not is_over.is_set():
-                key = rng.randrange(KEYS)
-                if rng.random() < 0.6:
-                    done = COUNTED.get(key).update(lambda row: {"n": row["n"] + 1}, return_changes=True).run(conn)
-                    acknowledged.append((key, done["changes"][0]["new_val"]["n"]))
-                elif rng.random() < 0.3:
-                    DELETED.get(key).delete().run(conn)
-                else:
-                    DELETED.insert({"id": key, "by": seed, "n": rng.random()}, conflict="replace").run(conn)
-        is_over.wait(0.05)  # the source is down
 
 
 def listen(conn, numbers):

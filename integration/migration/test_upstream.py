@@ -11,7 +11,7 @@ from rethinkdb import errors, r
 import rewinddb  # noqa: F401 - adds backup() to the driver
 from integration import DEADLINE_S
 from integration.kit.waiting import wait_until
-from integration.proxy.test_drivers import run_program
+from integration.proxy.driver_programs import run_program
 from rewinddb.app.server_process import ServerProcess
 from rewinddb.proxy.handshake import MAGIC_V1_0
 from tests import pem

@@ -1,29 +1,14 @@
 """The official Python driver over each of its loops, and ORMs of PyPI, each in a small program of its own."""
 
-import os
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from integration import DEADLINE_S
+from integration.proxy.driver_programs import run_program
 
-PROGRAMS = Path(__file__).parent / "drivers" / "python"
 DOUBLETHINK = "doublethink==0.4.10"
-
-
-def run_program(program, server, search=()):
-    path = os.pathsep.join([*map(str, search), os.environ.get("PYTHONPATH", "")]).strip(os.pathsep)
-    done = subprocess.run(
-        [sys.executable, "-W", "ignore", str(PROGRAMS / program), str(server.port)],
-        env={**os.environ, "PYTHONPATH": path, "PYTHONDONTWRITEBYTECODE": "1"},
-        capture_output=True,
-        text=True,
-        timeout=DEADLINE_S,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.fixture(scope="module")

@@ -18,10 +18,10 @@ import pytest
 from rethinkdb import r
 
 from integration import DEADLINE_S, ROOT
-from integration.cli.test_hints import check_index_hints
 from integration.kit.clusters import Cluster
+from integration.kit.index_hints import check_index_hints
 from integration.kit.javascript import programs  # noqa: F401 - a fixture
-from integration.reql.test_resumed_feeds import SILENCE_S, LoopEnded, check_reconnect_loop, hastened
+from integration.kit.reconnect_loops import SILENCE_S, LoopEnded, check_reconnect_loop, hastened
 from rewinddb.reql.execution.evaluator import QUERY_OPTIONS, REQUEST_OPTIONS
 from tests.manual.code_blocks import read_blocks
 

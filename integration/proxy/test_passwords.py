@@ -8,7 +8,7 @@ import pytest
 from rethinkdb import r
 from rethinkdb.errors import ReqlAuthError
 
-from integration.cli.test_dump_commands import command
+from integration.kit.dump_commands import command
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 
 USERS = r.db("rethinkdb").table("users")

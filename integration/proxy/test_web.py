@@ -1,6 +1,5 @@
 """The HTTP port of a running server: metrics, probes and ReQL."""
 
-import base64
 import json
 import re
 import struct
@@ -11,9 +10,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 from rethinkdb import r
 
-from integration import DEADLINE_S
 from integration.kit.clusters import Cluster
 from integration.kit.waiting import wait_until
+from integration.kit.web_requests import asker
 
 pytestmark = pytest.mark.not_deployed("it needs the web port of a single server")
 
@@ -21,20 +20,6 @@ pytestmark = pytest.mark.not_deployed("it needs the web port of a single server"
 @pytest.fixture
 def ask(server):
     return asker(server)
-
-
-def asker(server):
-    port = re.search(r"administrative HTTP connections on port (\d+)", server.output)[1]
-
-    def ask(path, data=None, password=None, user="admin"):
-        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", data=data)
-        if password is not None:
-            token = base64.b64encode(f"{user}:{password}".encode()).decode()
-            request.add_header("Authorization", f"Basic {token}")
-        with urllib.request.urlopen(request, timeout=DEADLINE_S) as answer:
-            return answer.read()
-
-    return ask
 
 
 def test_table_metrics(server, ask):

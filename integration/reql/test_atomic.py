@@ -2,15 +2,14 @@
 
 import itertools
 import random
-import threading
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing
 from functools import partial
 
 import pytest
 from rethinkdb import errors, r
 
+from integration.kit.busy_failovers import clients, fail_over_twice, run
 from integration.kit.clusters import Cluster
 from integration.kit.waiting import wait_until
 from rewinddb.conf.settings import Limits
@@ -18,7 +17,6 @@ from rewinddb.conf.settings import Limits
 CLIENTS, ACCOUNTS, OPENING_BALANCE = 6, 200, 50
 TABLES = ("checking", "savings")
 TOTAL = r.add(*(r.table(name).sum("balance") for name in (*TABLES, "house")))
-UNKNOWN_OUTCOME = (errors.ReqlAvailabilityError, errors.ReqlDriverError, OSError)
 DELAY = r.range(3000).map(lambda n: n * n).sum()  # lets other queries run between a read and a write
 
 
@@ -26,53 +24,6 @@ DELAY = r.range(3000).map(lambda n: n * n).sum()  # lets other queries run betwe
 def cluster(tmp_path_factory):
     with closing(Cluster(tmp_path_factory.mktemp("atomic"), "--readers", "0", is_proxied=False)) as cluster:
         yield cluster.grow(3)
-
-
-def run(cluster, query, **options):
-    with cluster.leader().connect() as conn:
-        return query.run(conn, **options)
-
-
-@contextmanager
-def clients(cluster, works):
-    """Calls each `work(conn)` over and over, on random members, and reconnects when one fails."""
-    stop = threading.Event()
-
-    def repeat(work):
-        while not stop.is_set():
-            try:
-                with random.choice(cluster.members).connect() as conn:
-                    while not stop.is_set():
-                        work(conn)
-            except UNKNOWN_OUTCOME:
-                stop.wait(0.05)
-
-    with ThreadPoolExecutor(len(works)) as pool:
-        futures = [pool.submit(repeat, work) for work in works]
-        try:
-            yield
-        finally:
-            stop.set()
-            for future in futures:
-                future.result()
-
-
-def fail_over_twice(cluster, done, goals):
-    """Kills the leader, and then pauses its successor. Before and after each, `done` must grow by `goals`."""
-
-    def wait_for_work():
-        before = Counter(dict(done))
-        wait_until(lambda: not goals - (Counter(dict(done)) - before), f"{goals} more")
-
-    wait_for_work()
-    (killed := cluster.leader()).kill()
-    wait_for_work()
-    killed.start()
-    cluster.wait_for_voters(3)
-    (paused := cluster.leader()).pause()
-    cluster.leader()
-    paused.resume()
-    wait_for_work()
 
 
 def add(amount):

@@ -1,4 +1,5 @@
 """Unique indexes and row expiry on real servers: undo, restores, branches, dumps and failovers."""
+# ruff: noqa: F811
 
 import json
 import random
@@ -10,28 +11,27 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.branches import enter
+from integration.kit.busy_failovers import clients, fail_over_twice, run
 from integration.kit.cli import run_cli
 from integration.kit.clusters import Cluster
+from integration.kit.constraints import (
+    CLOCK,
+    FUTURE,
+    PAST,
+    PAUSED,
+    RUNNING,
+    T,
+    cli,  # noqa: F401  (a fixture)
+    constraints,
+    create,
+    newest_query,
+)
 from integration.kit.cutovers import Front, compare, cut_over, make_shop, prepared
 from integration.kit.driver_tools import driver_tool
 from integration.kit.replication import SHOP, source  # noqa: F401 - a fixture
 from integration.kit.vaults import SYSTEM, add_vault, done, job, moment, shipped
 from integration.kit.waiting import wait_until
-from integration.reql.test_atomic import clients, fail_over_twice, run
 from rewinddb.backup.recovery.queries.undo_targets import MAX_LISTED
-
-T, CLOCK = r.table("t"), r.table("clock")
-PAST, FUTURE = r.epoch_time(1), r.epoch_time(1 << 33)
-RUNNING, PAUSED = ({"unique_indexes": ["u"], "expiry": {"index": "at", "paused": paused}} for paused in (False, True))
-
-
-def constraints(conn, table=T):
-    return table.config().pluck("unique_indexes", "expiry").run(conn)
-
-
-def create(conn, table=T, name="t"):
-    r.expr([r.table_create(name), table.index_create("u", unique=True), table.index_create("at")]).run(conn)
-    assert table.config().update(RUNNING).run(conn)["replaced"] == 1
 
 
 def keys(conn, table=T):
@@ -45,16 +45,6 @@ def let_expiry_run(conn):
     for _ in range(2):
         CLOCK.insert({"at": PAST}).run(conn)
         wait_until(lambda: CLOCK.is_empty().run(conn))
-
-
-def newest_query(conn, user="admin"):
-    lines = SYSTEM.table("writes").get(["-5m", "latest", {"each": True, "user": user}])["writes"].run(conn)
-    return max((line for line in lines if line["deleted"] or line["changed"]), key=lambda line: line["time"])["query"]
-
-
-@pytest.fixture
-def cli(server):
-    return lambda *words, **options: run_cli(*words, "-c", f"127.0.0.1:{server.port}", **options)
 
 
 def test_expiry_is_in_feeds_and_writes_and_its_undo_pauses_it(conn, cli):
@@ -234,7 +224,7 @@ def test_keys_stay_unique_and_rows_expire_across_failovers(tmp_path):
         assert wait_until(lambda: run(cluster, big.insert({"u": 7})), "a write")["errors"] == 1
 
 
-def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):  # noqa: F811
+def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):
     rows, expiry = SHOP.table("rows"), {"expiry": {"index": "at"}}
     with source.connect() as there, Front(tmp_path / "front", source) as front, front.connect() as conn:
         make_shop(there)
@@ -255,7 +245,7 @@ def test_both_are_refused_until_a_cutover_is_finished(source, tmp_path):  # noqa
 
 
 @pytest.mark.extended
-def test_rollback_lifts_both_after_the_setting_allowed_them(source, tmp_path):  # noqa: F811
+def test_rollback_lifts_both_after_the_setting_allowed_them(source, tmp_path):
     rows, settings = SHOP.table("rows"), "features: {allow_during_cutover: true}\n"
     with source.connect() as there, Front(tmp_path / "front", source, settings=settings) as front:
         conn = front.connect()

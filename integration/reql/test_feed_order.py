@@ -5,7 +5,7 @@ import json
 import pytest
 from rethinkdb import r
 
-from integration.consensus.test_cluster import command
+from integration.kit.cluster_logs import command
 from integration.kit.clusters import Cluster
 from integration.kit.raw_driver import CONTINUE, RawDriver, encode
 from integration.kit.readers import PROCESSES

@@ -6,7 +6,7 @@ import shutil
 import pytest
 from rethinkdb import errors, r
 
-from integration.app.test_failover import TABLE, follow, on, primary, promote, put, url  # noqa: F401  (fixtures)
+from integration.kit.failovers import TABLE, follow, on, primary, promote, put, url  # noqa: F401  (fixtures)
 from integration.kit.vaults import shipped
 
 # ruff: noqa: F811

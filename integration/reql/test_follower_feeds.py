@@ -7,7 +7,7 @@ import pytest
 from rethinkdb import errors, r
 
 from integration import DEADLINE_S
-from integration.consensus.test_cluster import command
+from integration.kit.cluster_logs import command
 from integration.kit.clusters import Cluster
 from integration.kit.raw_driver import CONTINUE, SERVER_INFO, RawDriver, encode
 from integration.kit.waiting import wait_until

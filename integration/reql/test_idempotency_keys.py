@@ -8,9 +8,9 @@ from contextlib import closing
 import pytest
 from rethinkdb import r
 
-from integration.consensus.test_cluster import SHORT_LOG, fill, first_segment, settings
 from integration.kit.byte_search import files_with
 from integration.kit.cli import run_cli
+from integration.kit.cluster_logs import SHORT_LOG, fill, first_segment, settings
 from integration.kit.clusters import LONG_ELECTION_MS, Cluster
 from integration.kit.faults.patches import patched
 from integration.kit.raw_driver import RawDriver, encode

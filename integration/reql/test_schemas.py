@@ -7,9 +7,9 @@ import pytest
 from rethinkdb import errors, r
 
 from integration.kit.branches import enter
+from integration.kit.constraints import T, cli, newest_query  # noqa: F401
 from integration.kit.vaults import SYSTEM, done, job, moment
 from integration.kit.waiting import wait_until
-from integration.reql.test_constraints import T, cli, newest_query  # noqa: F401
 
 NUMBERS = json.dumps({"properties": {"n": {"type": "number"}}})
 IGNORING_SERVER = """

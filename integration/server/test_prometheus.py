@@ -13,8 +13,8 @@ from twisted.internet.defer import maybeDeferred
 from integration import ROOT
 from integration.kit.programs import http_get, monitoring_server
 from integration.kit.waiting import wait_until
+from integration.manual.runbooks import INSTALL
 from integration.manual.stateful_set import StatefulSet
-from integration.manual.test_runbooks import INSTALL
 from rewinddb.model.issue import Issue
 from rewinddb.server.alerts.delivery import send
 from rewinddb.server.alerts.messages import AlertSource

@@ -28,7 +28,7 @@ from integration.kit.readers import (
     wait_for_readers,
 )
 from integration.kit.waiting import wait_until
-from integration.proxy.test_web import asker
+from integration.kit.web_requests import asker
 from rewinddb.app.server_process import COMMAND
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from tests import pem

@@ -8,7 +8,7 @@ from email import message_from_bytes
 from msgspec.structs import replace
 
 from rewinddb.server.alerts import delivery
-from tests.server.alerts.test_delivery import FIRING, notify
+from tests.server.alerts.delivery_kit import FIRING, notify
 
 
 def test_slow_mail_server_gets_a_message_and_can_recognize_its_repetition(monkeypatch):

@@ -41,33 +41,14 @@ from rewinddb.backup.vaults.lifecycle.retention import DAY_MS, RetentionPolicy, 
 from rewinddb.backup.vaults.lifecycle.tombstones import deleted_images
 from rewinddb.model.erasure import Erasure, KeyDigests
 from rewinddb.model.errors import RewindError, UnfitArchive
-from rewinddb.server.jobs.pipe import NullPipe
-from tests.backup.images.test_capture import server  # noqa: F401  (a fixture)
+from tests.backup.images.kit import server  # noqa: F401  (a fixture)
+from tests.backup.job_pipe import Pipe
 from tests.backup.random_history import History
 from tests.backup.vault_kit import OfflineVault, corrupt_object, new_vault, objects, put_image, put_segment
 
 TOOL = {"writer": OfflineTool()}
 KEEP_ONE = {"retention": RetentionPolicy(keep_images=1), "now_ms": 10**9}
 ERASURE = Erasure(id="e", name="a.b", cluster_id="c1", log_index=9, tables=(), keys=KeyDigests.of("00", [b"k"]))
-
-
-class Pipe(NullPipe):
-    """Records events and steps, and delivers `commands` once the vault has been opened."""
-
-    def __init__(self, *commands):
-        super().__init__()
-        self.sent, self.steps, self.commands = [], [], list(commands)
-
-    def send(self, event):
-        self.sent.append(event)
-
-    def step(self, what, done, total):
-        assert 0 <= done <= total
-        self.steps.append((what, done, total))
-
-    def latest_command(self, timeout_s):
-        assert self.sent
-        return self.commands.pop(0)
 
 
 def ref(location, is_known=True):

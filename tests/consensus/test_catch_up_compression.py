@@ -8,7 +8,7 @@ import zstandard
 from rewinddb.consensus import catch_up_compression
 from rewinddb.consensus.catch_up_compression import MAX_MESSAGE_BYTES, CatchUpCompressor, decompress
 from rewinddb.consensus.link_protocol import Channel, LinkBroken
-from tests.consensus.test_peers import Servers, append, behind
+from tests.consensus.peer_kit import Servers, append, behind
 
 
 def test_only_the_backlog_of_a_member_is_compressed():

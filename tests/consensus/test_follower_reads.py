@@ -6,7 +6,7 @@ from rewinddb.consensus.follower_reads import MAX_GATHER_S
 from rewinddb.consensus.messages import Kind
 from rewinddb.model.errors import NotLeader, RewindError
 from tests.consensus.manual_reactor import ManualReactor
-from tests.consensus.test_node import Group
+from tests.consensus.node_kit import Group
 
 TIMEOUT_S = 0.65  # half an election timeout, and a tick
 

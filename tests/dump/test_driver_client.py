@@ -1,9 +1,8 @@
 """Connection errors and retries, and passing rows as raw JSON."""
+# ruff: noqa: F811
 
 import socket
 import ssl
-import threading
-from contextlib import suppress
 from functools import partial
 from itertools import islice
 from types import SimpleNamespace
@@ -31,6 +30,11 @@ from rewinddb.dump.driver_client import (
 from rewinddb.dump.invalid_text import InvalidText, repair_batch
 from rewinddb.model.errors import ToolFailed
 from tests import pem
+from tests.dump.fake_ports import (
+    ClosingPort,
+    Port,
+    short_timeouts,  # noqa: F401  (a fixture)
+)
 from tests.dump.fake_server import FakeServer
 from tests.reql.conftest import SmallWorld
 from tests.whole_server import in_thread, whole_server
@@ -41,54 +45,6 @@ def test_connection_refused():
         port = gone.getsockname()[1]
     with pytest.raises(ToolFailed, match=r"refused.*--connect"):
         ConnectionParams("127.0.0.1", port).connect()
-
-
-class Port:
-    """A port that answers each connection with the next text, and with silence after the last."""
-
-    def __init__(self, *answers):
-        self._socket = socket.create_server(("127.0.0.1", 0))
-        self.number = self._socket.getsockname()[1]
-        self._answers = list(answers)
-        self._links = []
-        threading.Thread(target=self._serve, daemon=True).start()
-
-    def _serve(self):
-        with suppress(OSError):  # closed
-            while True:
-                self._links.append(self._socket.accept()[0])
-                if self._answers:
-                    self._links[-1].sendall(self._answers.pop(0))
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *error):
-        for link in (self._socket, *self._links):
-            link.close()
-
-
-class ClosingPort(Port):
-    """Sends bytes that the client does not understand, and closes the connection."""
-
-    def __init__(self, hears_tls):
-        self._answer = b"HTTP/1.1 400 Bad Request\r\n" if hears_tls else b""
-        super().__init__()
-
-    def _serve(self):
-        with suppress(OSError):
-            while True:
-                link, _ = self._socket.accept()
-                link.recv(1)
-                link.sendall(self._answer)
-                link.close()
-
-
-@pytest.fixture
-def short_timeouts(monkeypatch):
-    monkeypatch.setattr(driver_client, "CONNECT_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(driver_client, "HANDSHAKE_PROBE_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(driver_client, "BUSY_CONNECT_TIMEOUT_S", 0.3)
 
 
 @pytest.mark.parametrize("answer", [b"", b"SSH-2.0-OpenSSH\r\n", b"J\0\0\0\n5.7", b"HTTP/1.1 400\0", b"[1]\0"])

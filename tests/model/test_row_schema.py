@@ -6,14 +6,9 @@ from functools import reduce
 import pytest
 
 from rewinddb.model.errors import ReqlOpFailedError
-from rewinddb.model.row_schema import RowSchema
+from tests.model.schema_kit import TIME, compiled
 
-TIME = {"$reql_type$": "TIME", "epoch_time": 1, "timezone": "+00:00"}
 DOUBLING = {str(n): {"anyOf": [{"$ref": f"#/$defs/{n + 1}"}] * 2} for n in range(20)} | {"20": {}}
-
-
-def compiled(schema):
-    return RowSchema(json.dumps(schema))
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from pydantic import BaseModel, Field, WithJsonSchema
 from rewinddb.model import schema_violations
 from rewinddb.model.row_schema import RowSchema
 from rewinddb.model.schema_outline import pointer
-from tests.model.test_row_schema import TIME, compiled
+from tests.model.schema_kit import TIME, compiled
 
 
 class Cat(BaseModel):

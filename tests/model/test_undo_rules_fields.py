@@ -5,7 +5,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from rewinddb.model.field_selection import FieldSelection
-from tests.model.test_undo_rules import FLAT_ROWS, FREE, ITEMS, OPTIONS, ROWS, RowLog, positions, text
+from tests.model.undo_kit import FLAT_ROWS, FREE, ITEMS, OPTIONS, ROWS, RowLog, positions, text
 
 NAMES = st.sets(st.sampled_from(["a", "b", "a.x", "a.y", "a.0.p", "a.x.y"]), max_size=2)
 SELECTIONS = st.builds(FieldSelection, NAMES, NAMES)

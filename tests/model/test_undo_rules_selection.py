@@ -10,7 +10,7 @@ from rewinddb.model.errors import BadSetting
 from rewinddb.model.field_selection import FieldSelection
 from rewinddb.model.undo_rules import MOVED_ITEM, HistoryBuilder, WriteSelection, undo_row
 from rewinddb.model.undo_units import undo_units
-from tests.model.test_undo_rules import FLAT_ROWS, RowLog, log_of, text
+from tests.model.undo_kit import FLAT_ROWS, RowLog, log_of, text
 
 ONLY_A = FieldSelection(["a"])
 

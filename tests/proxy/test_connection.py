@@ -22,44 +22,11 @@ from rewinddb.proxy.scan_throttle import LONG_READ_RESPONSES, PAUSE_S
 from rewinddb.proxy.user_connections import no_limits
 from rewinddb.reql.context.responses import DeferredResponse, Response
 from tests.outcomes import NOT_WRITTEN, UNKNOWN
+from tests.proxy.fake_transport import FakeTransport
 from tests.user_documents import new_user
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 WAIT, CHANGES, RANGE, SYNC = 177, 152, 173, 138
-
-
-class FakeTransport:
-    """A fake transport that records writes. The test sets its buffer size."""
-
-    def __init__(self):
-        self.written = b""
-        self.writes = 0
-        self.buffer_bytes = 0
-        self.is_reading = True
-        self.is_closed = False
-        self.is_aborted = False
-
-    def write(self, data):
-        assert not self.is_closed
-        self.written += data
-        self.writes += 1
-
-    def close(self):
-        self.is_closed = True
-
-    def abort(self):
-        self.is_aborted = True
-
-    def pause_reading(self):
-        assert self.is_reading
-        self.is_reading = False
-
-    def resume_reading(self):
-        assert not self.is_reading
-        self.is_reading = True
-
-    def get_write_buffer_size(self):
-        return self.buffer_bytes
 
 
 class World:

@@ -4,14 +4,10 @@ from typing import Any
 
 import pytest
 from rethinkdb import r
-from rethinkdb.ast import ReQLEncoder, Table
+from rethinkdb.ast import Table
 
 from rewinddb.proxy.query_log import MAX_CHARACTERS, MAX_LOGGED_QUERY_BYTES, QueryLog
-
-
-def body_of(query: Any, **options: Any) -> bytes:
-    return ReQLEncoder().encode([1, query, options]).encode()
-
+from tests.proxy.query_bodies import body_of
 
 SECRET = "hunter2"
 QUERIES = [

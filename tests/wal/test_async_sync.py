@@ -18,9 +18,9 @@ from rewinddb.wal.reader import open_log
 from rewinddb.wal.record import Kind, Record
 from rewinddb.wal.writer import SHORT_BYTES, LogWriter
 from tests.platforms import needs_linux
+from tests.wal.kit import entries
 from tests.wal.log_session import ManualSyncer
 from tests.wal.lossy_disk import FOLDER, LossyDisk
-from tests.wal.test_writer import entries
 
 
 class Log:

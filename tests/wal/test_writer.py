@@ -17,14 +17,11 @@ from rewinddb.wal.segment import decode_header, is_spare
 from rewinddb.wal.sync_timer import SyncTimer
 from rewinddb.wal.synced_end import NAME as SYNCED_NAME
 from rewinddb.wal.writer import GROW_BYTES, LogWriter
+from tests.wal.kit import entries
 from tests.wal.log_session import SEGMENT_BYTES, LogSession
 from tests.wal.lossy_disk import FOLDER, PAGE, LossyDisk
 
 pytestmark = pytest.mark.usefixtures("whoever_syncs")
-
-
-def entries(first, count, raft_term=1, size=100):
-    return [Record(Kind.ENTRY, raft_term, index, f"{index}:".encode() * size) for index in range(first, first + count)]
 
 
 def test_records_queued_before_start_form_one_group():

@@ -4,9 +4,9 @@ import pytest
 from rethinkdb import r
 
 from integration.kit.console import capture, paste
+from integration.kit.constraints import FUTURE, PAST, newest_query
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
-from integration.reql.test_constraints import FUTURE, PAST, newest_query
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]
 

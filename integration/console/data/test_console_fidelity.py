@@ -6,8 +6,7 @@ from datetime import UTC, datetime
 import pytest
 from rethinkdb import r
 
-from integration.console.data.test_console_export import download
-from integration.kit.console import capture, now, run
+from integration.kit.console import capture, download, now, run
 from integration.kit.vaults import SYSTEM
 from integration.kit.waiting import wait_until
 

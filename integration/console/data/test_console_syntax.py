@@ -5,8 +5,8 @@ import json
 import pytest
 from rethinkdb import r
 
-from integration.cli.test_hints import check_index_hints
 from integration.kit.console import run
+from integration.kit.index_hints import check_index_hints
 from integration.kit.waiting import wait_until
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]

@@ -9,10 +9,10 @@ from rethinkdb import r
 
 from integration.kit.clusters import Cluster
 from integration.kit.console import address, capture, now, run
+from integration.kit.constraints import newest_query
 from integration.kit.server_watch import expect_exit
 from integration.kit.vaults import SYSTEM, add_vault, vault
 from integration.kit.waiting import wait_until
-from integration.reql.test_constraints import newest_query
 from rewinddb.backup.service.undo.writing import MAX_ROWS
 
 pytestmark = [pytest.mark.needs("chromedriver"), pytest.mark.not_deployed("it needs the web port of a single server")]

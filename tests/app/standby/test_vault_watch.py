@@ -11,7 +11,7 @@ from rewinddb.backup.vaults.format.vault_contents import MARKS
 from rewinddb.backup.vaults.planning.successors import cluster_location
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.storage.checkpoint_reader import CheckpointReader
-from tests.app.standby.test_job import Site
+from tests.app.standby.kit import Site
 from tests.backup.chain_history import BASE
 
 MAX_IDLE_REQUESTS = 45  # a minute

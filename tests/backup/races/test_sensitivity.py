@@ -10,7 +10,7 @@ from rewinddb.backup.service.checkpoints.lifecycle import CheckpointManager
 from rewinddb.backup.vaults.archiving import lease_tokens
 from rewinddb.backup.vaults.format import writable
 from rewinddb.model.errors import ReqlError, RewindError
-from tests.backup.races.test_job_races import race
+from tests.backup.races.job_pairs import race
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]  # one test runs up to MAX_SEEDS races
 

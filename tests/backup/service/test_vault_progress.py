@@ -5,8 +5,8 @@ from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.service.vault_progress import POLL_INTERVAL_S, VaultBehind, VaultProgress
 from rewinddb.backup.vault_requests import ArchiveError, ArchiveReady, LeaseDenied
+from tests.backup.service.archiver_kit import LABEL, Server
 from tests.backup.service.kit import outcome_of
-from tests.backup.service.test_archiver import LABEL, Server
 
 
 @pytest.fixture

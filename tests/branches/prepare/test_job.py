@@ -5,7 +5,6 @@ import time
 
 import pytest
 from rethinkdb import r
-from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.branches.accounts import ServerAccounts
 from rewinddb.branches.prepare.job import BranchPreparer, prepare_branch
@@ -15,18 +14,12 @@ from rewinddb.model.documents import to_datum
 from rewinddb.model.effect import encode
 from rewinddb.model.errors import RewindError
 from rewinddb.proxy.auth import make_credential
+from tests.branches.prepare.kit import Pipe, build
 from tests.storage.table_files import traces_of
 
 USERS = r.table("users")
 SECRET = b"secret"
 FAILING = USERS.get(1).update({"email": r.row["phone"]})
-
-
-class Pipe:
-    """Ignores progress reports."""
-
-    def step(self, what, done, total):
-        assert done <= total
 
 
 @pytest.fixture
@@ -51,10 +44,6 @@ def rows(tmp_path):
             machine.flush()
     assert traces_of(SECRET, folder)
     return folder
-
-
-def build(query):
-    return json.loads(ReQLEncoder().encode(query))
 
 
 def prepare(folder, *queries, credential=None):

@@ -15,7 +15,7 @@ from rewinddb.branches.prepare.job import BranchPreparer
 from rewinddb.branches.prepare.offline_reql import OfflineWorld
 from rewinddb.branches.prepare.statements import Statement, plan_steps
 from rewinddb.model.errors import ReqlError, RewindError
-from tests.branches.prepare.test_job import Pipe, build
+from tests.branches.prepare.kit import Pipe, build
 from tests.reql.conftest import SmallWorld
 
 TABLE = r.table("t")

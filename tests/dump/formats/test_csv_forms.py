@@ -6,7 +6,7 @@ import shlex
 import pytest
 
 from rewinddb.model.errors import UnfitArchive
-from tests.dump.formats.test_csv_rows import rows_of
+from tests.dump.formats.kit import rows_of
 
 TABLE = "day,payee,amount\n2024-05-02,Kiosk,-3.10\n2024-05-03,Fuel,-61.00\n"
 ROWS = [

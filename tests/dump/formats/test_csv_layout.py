@@ -3,7 +3,7 @@
 import pytest
 
 from rewinddb.model.errors import UnfitArchive
-from tests.dump.formats.test_csv_rows import rows_of
+from tests.dump.formats.kit import rows_of
 
 TITLES = [
     [],

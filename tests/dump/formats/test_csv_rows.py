@@ -13,16 +13,9 @@ from hypothesis import strategies as st
 from rewinddb.dump.exports import encode_rows
 from rewinddb.dump.formats import csv_reader
 from rewinddb.dump.formats.csv_rows import csv_rows
-from rewinddb.dump.formats.text_decoder import TextDecoder
 from rewinddb.dump.projection import Projection
 from rewinddb.model.errors import UnfitArchive
-
-
-def rows_of(data: bytes, chunk: int = 1 << 20, **options: Any) -> list[Any]:
-    stream = io.BytesIO(data)
-    text = TextDecoder(lambda size: stream.read(min(size, chunk)), "t.csv")
-    batches = csv_rows(text.read, "t.csv", **options)
-    return [json.loads(row) for batch in batches for row in batch]
+from tests.dump.formats.kit import rows_of
 
 
 def exported(rows: list[dict[str, Any]], form: str, fields: list[str] | None = None, delimiter: str = ",") -> bytes:

@@ -24,7 +24,7 @@ from rewinddb.proxy.frames import frame
 from rewinddb.proxy.handshake import MAGIC_V0_4, WIRE_JSON
 from rewinddb.proxy.listener import DriverListener
 from tests.outcomes import NOT_WRITTEN
-from tests.proxy.test_delegated_login import FakeAuthServers
+from tests.proxy.fake_auth_servers import FakeAuthServers
 
 LOG_IN = struct.pack("<III", MAGIC_V0_4, 0, WIRE_JSON)
 CHANGES, RANGE, WAIT = 152, 173, 177

@@ -1,4 +1,5 @@
 """The HTTP port: authentication, ReQL over HTTP, the console and metrics."""
+# ruff: noqa: F811
 
 import base64
 import contextlib
@@ -10,62 +11,27 @@ import struct
 import pytest
 import pytest_twisted
 import requests
-from prometheus_client import CollectorRegistry, Gauge
 from prometheus_client.parser import text_string_to_metric_families
-from twisted.internet import defer, threads
 from twisted.internet.task import Clock, deferLater
 
-from rewinddb.model.listen_address import ListenAddress
 from rewinddb.proxy.auth import UserDirectory, make_credential, passwordless_admin
-from rewinddb.proxy.clients import ClientLimits, Clients
+from rewinddb.proxy.clients import Clients
 from rewinddb.proxy.fibers import FiberPool
-from rewinddb.proxy.metrics import ClientsCollector
 from rewinddb.proxy.server_state import ServerState
-from rewinddb.proxy.web.http import HttpListener
 from rewinddb.proxy.web.http_reql import MAX_CONNECTIONS, TIMEOUT_S, HttpConnection, HttpConnections
-from rewinddb.proxy.web.pages import HttpContent
 from rewinddb.proxy.web.request_origin import RequestOrigin
 from rewinddb.proxy.web.web_login import MAX_SESSIONS, SESSION_IDLE_TIMEOUT_S, RequestCredentials, WebLogin
 from tests.outcomes import NOT_WRITTEN, UNKNOWN
+from tests.proxy.web.kit import (
+    in_thread,
+    opened,
+    post,
+    run_query,
+    web,  # noqa: F401  (a fixture)
+)
 
-in_thread = threads.deferToThread
 WAIT, CHANGES, RANGE = 177, 152, 173
 TERMINATED = "This ReQL connection has been terminated."
-
-
-@pytest.fixture
-def web(serving):
-    """Yields a function that starts a server with an HTTP port. All are stopped afterwards."""
-    ports = []
-
-    async def start(is_public=False, path="", **limits):
-        from twisted.internet import reactor
-
-        server = await serving(limits=ClientLimits(**limits))
-        registry = CollectorRegistry()
-        registry.register(ClientsCollector(server.clients))
-        rows = Gauge("rows", "Rows.", ["db", "table"], registry=registry)
-        rows.labels("a", "open").set(1)
-        rows.labels("a", "closed").set(2)
-        server.state = ServerState.READY
-        may_read = lambda user, database, table: table == "open"  # noqa: E731
-        pages = HttpContent("A <server>", registry, may_read, "staging", lambda: server.state)
-        address = "0.0.0.0" if is_public else "127.0.0.1"
-        port = HttpListener(
-            server.clients, pages, reactor, [ListenAddress(address)], 0, hosts=["Db.Example"], path=path
-        )
-        await port.start()
-        ports.append(port)
-        server.url = f"http://127.0.0.1:{port.port}"
-        return server
-
-    yield start
-
-    async def stop():
-        for port in ports:
-            await port.stop()
-
-    pytest_twisted.blockon(defer.ensureDeferred(stop()))
 
 
 @pytest_twisted.inlineCallbacks
@@ -80,29 +46,8 @@ def until(condition):
     raise AssertionError("it never came true")
 
 
-def post(url, data=b"", **options):
-    return requests.post(url, data=data, timeout=60, **options)
-
-
 def get(url, **options):
     return requests.get(url, timeout=60, **options)
-
-
-def opened(server, **options):
-    answer = post(f"{server.url}/ajax/reql/open-new-connection", **options)
-    assert answer.status_code == 200, answer.text
-    return answer.text
-
-
-def run_query(server, key, token, query, **options):
-    body = query if isinstance(query, bytes) else json.dumps(query).encode()
-    answer = post(f"{server.url}/ajax/reql/", struct.pack("<q", token) + body, params={"conn_id": key}, **options)
-    assert answer.status_code == 200, answer.text
-    assert answer.headers["content-type"] == "application/octet-stream"
-    got, size = struct.unpack_from("<qI", answer.content)
-    assert got == token
-    assert size == len(answer.content) - 12
-    return json.loads(answer.content[12:])
 
 
 @pytest_twisted.ensureDeferred

@@ -1,4 +1,5 @@
 """The web port buffers a large request body only for an authenticated user, and only up to a total."""
+# ruff: noqa: F811
 
 import base64
 import select
@@ -8,10 +9,7 @@ import pytest
 import pytest_twisted
 
 from rewinddb.proxy.auth import make_credential
-from tests.proxy.web import test_http
-from tests.proxy.web.test_http import in_thread, opened, run_query
-
-web = test_http.web
+from tests.proxy.web.kit import in_thread, opened, run_query, web  # noqa: F401  (a fixture)
 
 
 def begin_upload(server, length, *headers):

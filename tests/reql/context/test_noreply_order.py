@@ -7,7 +7,7 @@ from rethinkdb.ast import ReQLEncoder
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.proxy.forward import Forwarder
 from tests.reql.conftest import LaggingWorld
-from tests.reql.feeds.test_subscribers import Server, T
+from tests.reql.feeds.kit import Server, T
 
 ROWS = 1500
 

@@ -9,8 +9,8 @@ from rethinkdb import r
 from rewinddb.model.errors import ReqlError
 from rewinddb.reql.context.responses import Interrupted
 from rewinddb.reql.feeds.channel import ChangeLink
-from tests.reql.feeds.test_limit import open_and_drain, write_and_drain
-from tests.reql.feeds.test_subscribers import FeedWorld, Server, T
+from tests.reql.feeds.draining import open_and_drain, write_and_drain
+from tests.reql.feeds.kit import FeedWorld, Server, T
 
 INITIAL = T.changes(include_initial=True)
 ENDING = {

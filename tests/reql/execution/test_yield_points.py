@@ -23,7 +23,7 @@ from rewinddb.reql.tables import row_writer
 from rewinddb.reql.terms import arrays, emit_arrays, joins, objects, pathspec, types
 from tests.call_tracing import trace
 from tests.reql.conftest import InstantFibers, SmallWorld
-from tests.reql.execution.test_large_arguments import MAX_BYTECODES, Bench, ring
+from tests.reql.execution.bytecode_kit import MAX_BYTECODES, Bench, ring
 
 SIZE = 10_000
 WIDE = {f"k{n}": {"n": 1} for n in range(SIZE)}

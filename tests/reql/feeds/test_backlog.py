@@ -6,8 +6,8 @@ import pytest
 from rethinkdb import r
 
 from rewinddb.reql.feeds import channel
-from tests.reql.feeds.test_limit import drain
-from tests.reql.feeds.test_subscribers import CONTINUE, Server, T
+from tests.reql.feeds.draining import drain
+from tests.reql.feeds.kit import CONTINUE, Server, T
 
 QUEUE = {"changefeed_queue_size": 10}
 HIGH = r.row["a"] > 100

@@ -7,8 +7,8 @@ from rethinkdb import r
 
 from rewinddb.reql.feeds import channel, limit, shared_change
 from rewinddb.reql.feeds.cache_budget import CacheBudget
-from tests.reql.feeds.test_limit import drain
-from tests.reql.feeds.test_subscribers import CONTINUE, Server, T
+from tests.reql.feeds.draining import drain
+from tests.reql.feeds.kit import CONTINUE, Server, T
 
 WRITES = 60
 TAGS = [{"name": f"tag {n}"} for n in range(100)]

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 from rethinkdb import r
 
-from tests.reql.feeds.test_subscribers import CONTINUE, QUERIES, STOP, Server, T
+from tests.reql.feeds.kit import CONTINUE, QUERIES, STOP, Server, T
 
 FEEDS = QUERIES | {
     "index": T.get_all(1, index="a").filter({"id": 1}).changes(),

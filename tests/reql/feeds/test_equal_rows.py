@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from rethinkdb import r
 
-from tests.reql.feeds.test_resume import FeedWorld
+from tests.reql.feeds.log_kit import FeedWorld
 
 T = r.table("t")
 UTC, SOUTH = r.iso8601("2024-05-01T10:00:00+00:00"), r.iso8601("2024-05-01T12:00:00+02:00")

@@ -8,7 +8,8 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.reql.feeds import ranking
-from tests.reql.feeds.test_subscribers import CONTINUE, Driver, Server, T
+from tests.reql.feeds.draining import drain, open_and_drain, write_and_drain
+from tests.reql.feeds.kit import Server, T
 
 SEQUENCE, LIMIT, STATES = 1, 3, 5
 
@@ -23,34 +24,6 @@ def server() -> Server:
 
 
 M = r.table("m")
-
-
-def open_and_drain(server: Server, query: Any, driver: Driver | None = None) -> tuple[Driver, list[Any]]:
-    """Opens a feed and returns its driver, waiting for changes, and its initial elements."""
-    driver = server.connect() if driver is None else driver
-    elements = driver.open_feed(1, query)
-    driver.send(1, CONTINUE)
-    while more := driver.read_elements():
-        elements += more
-        driver.send(1, CONTINUE)
-    return driver, elements
-
-
-def write_and_drain(server: Server, driver: Driver, *queries: Any) -> list[Any]:
-    """Runs all writes before waking the reader, and returns the elements that it receives."""
-    for query in queries:
-        server.world.run(query)
-    server.world.deliver()
-    return drain(driver)
-
-
-def drain(driver: Driver) -> list[Any]:
-    """Returns all available elements, and leaves the driver waiting for more."""
-    elements: list[Any] = []
-    while more := driver.read_elements():
-        elements += more
-        driver.send(1, CONTINUE)
-    return elements
 
 
 def ids(elements: list[Any]) -> list[tuple[Any, Any]]:

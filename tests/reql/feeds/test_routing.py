@@ -11,7 +11,7 @@ from rethinkdb import r
 from rewinddb.reql.feeds.routing import RangeSet
 from rewinddb.reql.terms import changes
 from tests.example_counts import examples
-from tests.reql.feeds.test_subscribers import FeedWorld
+from tests.reql.feeds.kit import FeedWorld
 
 T = r.table("t")
 

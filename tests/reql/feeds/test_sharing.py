@@ -9,8 +9,8 @@ from rethinkdb import r
 from rewinddb.reql.feeds.channel import Subscription
 from rewinddb.reql.feeds.ranking import PrefixUpdate, SliceOrder
 from rewinddb.reql.feeds.streams import SharingFeed
+from tests.reql.feeds.kit import CONTINUE, Server
 from tests.reql.feeds.random_feeds import INDEXES, T, random_feed, random_write
-from tests.reql.feeds.test_subscribers import CONTINUE, Server
 
 TOP = T.order_by(index=r.desc("id")).limit(3)
 

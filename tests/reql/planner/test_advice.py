@@ -11,7 +11,7 @@ from rewinddb.model.effect import Kind
 from rewinddb.proxy.query_log import QueryLog
 from rewinddb.reql.context.index_suggestion import Bound, IndexSuggestion
 from rewinddb.reql.planner.text_advice import suggest_index
-from tests.proxy.test_query_log import body_of
+from tests.proxy.query_bodies import body_of
 from tests.reql.conftest import SmallWorld
 
 T = r.table("t")

@@ -10,7 +10,7 @@ from rewinddb.model.errors import ReqlQueryLogicError
 from rewinddb.reql.planner import scans
 from tests.reql.conftest import SmallWorld
 from tests.reql.planner.conftest import use_small_budgets
-from tests.reql.planner.test_rules import A, B, T, outcome, time
+from tests.reql.planner.kit import A, B, T, outcome, time
 
 AT = r.row["at"]
 U = r.table("u")

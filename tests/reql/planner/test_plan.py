@@ -13,7 +13,7 @@ from rewinddb.reql.planner.rewrites import Rule
 from rewinddb.storage.engine import WriteSet
 from rewinddb.storage.layout import OMITTED_HIGH, OMITTED_LOW
 from tests.reql.conftest import SmallWorld
-from tests.reql.planner.test_rules import OTHERS, STRINGS, VALUES, A, B, T, outcome, time
+from tests.reql.planner.kit import OTHERS, STRINGS, VALUES, A, B, T, outcome, time
 
 ROWS = 100
 INDEXES = {

@@ -7,26 +7,9 @@ from itertools import count
 import pytest
 from rethinkdb import r
 
-from rewinddb.model.errors import ReqlError
 from tests.reql.conftest import SmallWorld
+from tests.reql.planner.kit import NUMBERS, OTHERS, STRINGS, TIMES, VALUES, A, B, T, outcome, time
 
-T = r.table("t")
-A, B = r.row["a"], r.row["b"]
-
-
-def time(seconds, zone="+00:00"):
-    return {"$reql_type$": "TIME", "epoch_time": seconds, "timezone": zone}
-
-
-POINT = {"$reql_type$": "GEOMETRY", "type": "Point", "coordinates": [1, 2]}
-NUMBERS = [-1, 0, -0.0, 1, 1.5, 2, 3]
-STRINGS = ["", "a", "A", "a\0", "b", "x" * 1100, "x" * 1100 + "y"]
-TIMES = [time(1), time(1, "+02:00"), time(2), time(3.5)]
-OTHERS = [
-    *(None, True, False, {}, {"c": 1}, {"c": 1, "d": 2}, {"c": None}, POINT, {"$reql_type$": "BINARY", "data": "YQ=="}),
-    *([], [1], [1, 1], [1, 2], [1, None], ["a", {"c": 1}], [[1, 2]], [{"c": 1}], [time(1)]),
-]
-VALUES = NUMBERS * 2 + STRINGS + TIMES + OTHERS
 KEYS = [*range(-5, 60), *"abc", True, [1], [1, 2], time(1), time(9)]
 
 SUBJECTS = {
@@ -114,14 +97,6 @@ def random_filter(rng):
         return random_condition(rng), options
     values = [*VALUES, {"epoch_time": 1}, {"type": "Point"}, r.literal({"c": 1})]
     return {name: rng.choice(values) for name in rng.sample(["a", "b", "id"], rng.choice([1, 1, 2]))}, options
-
-
-def outcome(world, query, plans, **optargs):
-    world.plans_filters = plans
-    try:
-        return world.run(query, **optargs)
-    except ReqlError as error:
-        return error.__class__
 
 
 def passing_rows(world, source, predicate, options):

@@ -9,7 +9,7 @@ from rethinkdb import r
 from rewinddb.reql.context.responses import PARTIAL
 from rewinddb.reql.streams.batches import DEFAULT_BATCH_BYTES, split_batch
 from rewinddb.reql.syntax.chunk_size import FIRST_ROWS
-from tests.reql.feeds.test_subscribers import FeedWorld
+from tests.reql.feeds.kit import FeedWorld
 
 LARGE = r.table("large")
 COUNT = 60

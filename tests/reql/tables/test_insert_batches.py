@@ -12,7 +12,7 @@ from rewinddb.reql.context.responses import DeferredResponse
 from rewinddb.reql.execution import evaluator
 from tests.model.awkward_rows import random_value
 from tests.reql.conftest import SmallWorld
-from tests.reql.tables.test_large_rows import response
+from tests.reql.tables.kit import response
 
 DOCUMENTS: list[Any] = [
     {"id": 1, "a": "new"},

@@ -10,12 +10,11 @@ from rethinkdb import r
 from rethinkdb.ast import ReQLEncoder
 
 from rewinddb.model import datum, lazy_row
-from rewinddb.model.errors import ReqlError
-from rewinddb.reql.context.responses import PARTIAL, DeferredResponse
 from rewinddb.reql.runtime import partial_decoding, row_code
 from rewinddb.reql.terms.joins import EqJoin
 from tests.model.awkward_rows import NAMES, random_object, random_path, random_row, random_value
-from tests.reql.feeds.test_resume import FeedWorld
+from tests.reql.feeds.log_kit import FeedWorld
+from tests.reql.tables.kit import response
 
 T, OTHER = r.table("t"), r.table("other")
 ROWS = 4
@@ -88,19 +87,6 @@ def random_queries(rng, rows):
     queries += [T.filter(function).update(plain), one.delete(return_changes=changes), T.filter(function).delete(), T]
     feeds = [T.pluck("id", spec).changes(), T.map(function).changes(), T.changes(squash=True)]
     return queries, [*feeds, T.filter(function).pluck(name).changes()]
-
-
-def response(world, query):
-    try:
-        answer = world.start(query, accepts_deferred=True)
-        answer = answer.answer if isinstance(answer, DeferredResponse) else answer
-        items = list(answer.items)
-        while answer.kind == PARTIAL:
-            answer = answer.cursor.next_batch()
-            items += answer.items
-    except ReqlError as error:
-        return type(error), error.message, error.path
-    return answer.kind, items
 
 
 def responses(tables, queries, feeds):

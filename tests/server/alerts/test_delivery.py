@@ -9,32 +9,11 @@ from msgspec.structs import replace
 from twisted.internet.ssl import CertificateOptions, PrivateCertificate
 
 from rewinddb.server.alerts import delivery
-from rewinddb.server.alerts.delivery import DeliveryFailed, proxy_for, send
-from rewinddb.server.alerts.documents import Notification
-from rewinddb.server.alerts.messages import AlertSource
-from rewinddb.server.alerts.targets_table import parse_target
+from rewinddb.server.alerts.delivery import DeliveryFailed, proxy_for
 from tests import pem
+from tests.server.alerts.delivery_kit import FIRING, RESOLVED, notify
 from tests.server.alerts.receivers import Post, Web
 from tests.whole_server import in_thread
-
-SOURCE = AlertSource("alpha", "c1")
-FIRING = Notification(
-    id="a1",
-    type="backup_gap",
-    critical=True,
-    description="Vault main lacks <many> changes.\nFor long.",
-    info={"vault": "main"},
-    since_ms=1_700_000_000_000,
-    until_ms=None,
-    times=1,
-    delivered={},
-    is_new=True,
-)
-RESOLVED = replace(FIRING, id="a2", critical=False, until_ms=1_700_000_060_000, is_new=False)
-
-
-def notify(kind, url, *alerts, **fields):
-    send(parse_target("oncall", {"kind": kind, "url": url, **fields}), SOURCE, alerts or [FIRING, RESOLVED])
 
 
 @pytest.fixture

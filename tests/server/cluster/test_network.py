@@ -15,7 +15,7 @@ from rewinddb.server.cluster.network import LoopNetwork
 from rewinddb.server.host.loop_timers import LoopTimers
 from rewinddb.server.host.tls import FileCertificate
 from tests import pem
-from tests.consensus.test_peers import Ear
+from tests.consensus.peer_kit import Ear
 
 
 class Pair:

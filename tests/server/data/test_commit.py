@@ -1,7 +1,5 @@
 """The commit gate on the real replica and fibers: whoever writes, the same waits and checks apply."""
 
-from types import SimpleNamespace
-
 import pytest
 from rethinkdb import r
 
@@ -9,47 +7,12 @@ from rewinddb.model.documents import delete_effect, put_effect
 from rewinddb.model.effect import DELETE_ROW, PUT_ROW, Kind
 from rewinddb.model.errors import ReqlOpFailedError, ReqlOpIndeterminateError, RewindError
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.origin import WritingQuery
-from rewinddb.model.packed_rows import pack_rows
 from rewinddb.reql.context.commit import TableDropped
 from rewinddb.reql.context.row_check import ConstraintViolation
+from tests.server.data.kit import KEY, QUERY, ROW, put, put_all, put_packed, start, table_id
 from tests.stepping_kit import Server
 
 T = r.table("t")
-KEY, ROW = primary_key_bytes(7), b'{"id":7,"n":0}'
-QUERY = WritingQuery("admin", "", "a test")
-
-
-def table_id(server):
-    return server.data.catalog.databases["test"].tables["t"].table_id
-
-
-def start(server, work):
-    """Runs `work` in a fiber, as a job would."""
-    call = SimpleNamespace(is_done=False, value=None, error=None)
-    server.pool.run_task(work).addCallbacks(
-        lambda value: vars(call).update(is_done=True, value=value),
-        lambda failure: vars(call).update(is_done=True, error=failure.value),
-    )
-    return call
-
-
-def put(data, table, job=None):
-    batch = data.writing(table, QUERY)
-    batch.put(KEY, None, ROW)
-    batch.commit(job=job)
-
-
-def put_all(data, table):
-    batch = data.writing(table, QUERY)
-    batch.put_all({KEY: ROW})
-    batch.commit_later()()
-
-
-def put_packed(data, table):
-    batch = data.writing(table, QUERY)
-    batch.put_packed(pack_rows([KEY], [ROW]), [KEY], [ROW])
-    batch.commit_later()()
 
 
 def erase(data, table):

@@ -16,8 +16,8 @@ from rewinddb.reql.context.responses import QueryContext
 from rewinddb.server.data.live import recording, run
 from rewinddb.server.data.live.query import LiveLimits
 from rewinddb.server.data.live.registry import LiveQueries
-from tests.reql.feeds.test_resume import erase
-from tests.reql.feeds.test_subscribers import CONTINUE, STOP, Server
+from tests.reql.feeds.kit import CONTINUE, STOP, Server
+from tests.reql.feeds.log_kit import erase
 from tests.reql.planner.conftest import use_small_budgets
 
 T, U = r.table("t"), r.table("u")

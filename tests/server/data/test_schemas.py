@@ -8,7 +8,7 @@ from rethinkdb import r
 
 from rewinddb.model.errors import ReqlPermissionError
 from rewinddb.reql.context.row_check import ConstraintViolation
-from tests.server.data.test_commit import put, put_all, put_packed, start, table_id
+from tests.server.data.kit import put, put_all, put_packed, start, table_id
 from tests.stepping_kit import Server
 
 T = r.table("t")

@@ -19,7 +19,7 @@ from rewinddb.server.monitoring.rates import TrafficTotals
 from rewinddb.server.monitoring.recent_log import RecentLog, logs_table
 from rewinddb.server.monitoring.stats import StatsTable
 from tests.reql.conftest import SmallWorld
-from tests.server.monitoring.test_jobs_table import Queries
+from tests.server.monitoring.kit import Queries
 
 SYSTEM = r.db("rethinkdb")
 STATS = SYSTEM.table("stats")

@@ -21,7 +21,7 @@ from rewinddb.reql.feeds.hub import FeedHub
 from rewinddb.server.host.memory import ProcessMemory
 from rewinddb.server.readers.driver_service import DriverService
 from rewinddb.server.system_tables.server_info import SERVERS
-from tests.proxy.test_connection import FakeTransport
+from tests.proxy.fake_transport import FakeTransport
 from tests.reql.conftest import SmallWorld
 from tests.user_documents import user_effect
 

@@ -1,4 +1,5 @@
 """Verification finds damage at every depth that can see it. Also drills, synthetic backups and copies."""
+# ruff: noqa: F811
 
 import errno
 import hashlib
@@ -39,7 +40,8 @@ from rewinddb.storage.checkpoint_reader import CheckpointReader
 from rewinddb.storage.rows import HASH_MODULUS, sum_of_digests
 from tests.backup.faults import WRITES, Killed, at_operation, make_faulty
 from tests.backup.plain_source import vault_source
-from tests.backup.random_history import CLUSTER, History
+from tests.backup.random_history import CLUSTER
+from tests.backup.recovery.checks.kit import history  # noqa: F401  (a fixture)
 from tests.backup.vault_kit import OfflineVault, flip_last_byte, replace_stored
 from tests.disk_kit import leave_free_bytes
 
@@ -56,15 +58,6 @@ def keyring(request):
 @pytest.fixture
 def url(tmp_path):
     return f"file://{tmp_path}/vault"
-
-
-@pytest.fixture
-def history(tmp_path):
-    history = History(tmp_path / "server", random.Random(11))
-    history.write(*history.create_database())
-    for _ in range(4):
-        history.write(*history.create_table())
-    return history
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from rewinddb.model.origin import WritingQuery
 from rewinddb.model.packed_rows import pack_rows
 from tests.backup.history_requests import find_activity
 from tests.backup.random_history import History
-from tests.backup.recovery.queries.test_row_histories import Server
+from tests.backup.recovery.queries.kit import Server
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,

@@ -29,7 +29,7 @@ from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.table_definition import TableDefinition
 from tests.backup.history_requests import diff_targets, find_versions, plan_of, read_tables
 from tests.backup.random_history import FIELD_B, History
-from tests.backup.recovery.queries.test_row_histories import Server
+from tests.backup.recovery.queries.kit import Server
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, put_row, row_of, second
 from tests.backup.vault_kit import OfflineVault, flip_last_byte
 

@@ -20,7 +20,7 @@ from rewinddb.model.origin import WritingQuery, catalog_mark, key_digest
 from rewinddb.model.packed_rows import pack_rows
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from tests.backup.history_requests import find_writes
-from tests.backup.recovery.queries.test_row_histories import ANNA, BOB, Server
+from tests.backup.recovery.queries.kit import ANNA, BOB, Server
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,

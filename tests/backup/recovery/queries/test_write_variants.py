@@ -10,8 +10,8 @@ from rewinddb.backup.recovery.reading import summary_reader
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery, catalog_mark
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.history_requests import source_of
-from tests.backup.recovery.queries.test_row_histories import read as read_histories
-from tests.backup.recovery.reading.test_key_filters import add_vault_filters
+from tests.backup.recovery.queries.kit import read as read_histories
+from tests.backup.recovery.reading.filter_kit import add_vault_filters
 from tests.backup.scripted_history import ScriptedHistory, drop_table, put_row
 
 SAVE = 'r.table("orders").get(...).update({%s})'

@@ -10,10 +10,7 @@ from pathlib import Path
 import pytest
 
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
-from rewinddb.backup.recovery.reading.joined_log import (
-    DivergedHistory,
-    JoinedLog,
-)
+from rewinddb.backup.recovery.reading.joined_log import DivergedHistory, JoinedLog
 from rewinddb.backup.recovery.reading.local_log import LocalLog, LocalLogInfo, LocalSegment, LogSegmentReleased
 from rewinddb.backup.recovery.reading.restore_plan import RestorePlan, plan_from_vault
 from rewinddb.backup.vaults.format.entries import LogEntry
@@ -31,7 +28,7 @@ from tests.backup.faults import at_operation, make_faulty
 from tests.backup.history_requests import log_info
 from tests.backup.plain_source import ComputedLog
 from tests.backup.random_history import CLUSTER
-from tests.backup.recovery.queries.test_row_histories import Server
+from tests.backup.recovery.queries.kit import Server
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
 from tests.backup.vault_kit import OfflineVault
 

@@ -13,23 +13,20 @@ import pytest
 from rewinddb.backup.recovery.reading import local_filters
 from rewinddb.backup.recovery.reading.checkpoints import FILTERS_DIR
 from rewinddb.backup.recovery.reading.history import local_history, vault_history
-from rewinddb.backup.service.checkpoints.key_filters import UpdateFilters, update_filters
 from rewinddb.backup.vaults.format import row_filter
 from rewinddb.backup.vaults.format.key_filters import build_filters, describe_entries
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName, encode_segment
 from rewinddb.backup.vaults.format.plan import StopPoint
 from rewinddb.backup.vaults.format.query_summaries import QueryRecorder
 from rewinddb.backup.vaults.format.row_filter import NO_ROWS, rows_of
-from rewinddb.backup.vaults.format.vault import Vault
-from rewinddb.backup.vaults.format.vault_contents import list_segments, read_segment
 from rewinddb.model import origin
 from rewinddb.model.effect import Effect, Kind
 from rewinddb.model.errors import RewindError, UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.origin import QueryId, WritingQuery, catalog_mark
-from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.history_requests import diff_targets, find_versions, log_info, read_catalog, read_tables
-from tests.backup.recovery.queries.test_row_histories import read as read_histories
+from tests.backup.recovery.queries.kit import read as read_histories
+from tests.backup.recovery.reading.filter_kit import add_local_filters, add_vault_filters, damaged
 from tests.backup.scripted_history import (
     HIDDEN,
     HIDE,
@@ -131,19 +128,6 @@ class BusyHistory(ScriptedHistory):
         self.ship(*((before + 1, last) for before, last in pairwise(ends)))
 
 
-def add_vault_filters(vault: Vault) -> list[str]:
-    built = [
-        one for segment in list_segments(vault) for one in build_filters(segment, read_segment(vault, segment)).items()
-    ]
-    for name, content in built:
-        vault.put(name, content)
-    return list(dict(built))
-
-
-def add_local_filters(log: dict[str, Any], checked_index: int = 0) -> int:
-    return update_filters(UpdateFilters(log=log_info(log), checked_index=checked_index), NullPipe())
-
-
 def filter_files(log: dict[str, Any]) -> list[Path]:
     return sorted((Path(log["checkpoints"]["folder"]) / FILTERS_DIR).iterdir())
 
@@ -181,11 +165,6 @@ def answers(past: BusyHistory, source: dict[str, Any], seed: int) -> Iterator[An
         query = rng.choice(past.queries)
         yield attempt(undo, queries=[QueryId(query.entry, last=rng.choice((0, query.entry + 9)))])
         yield attempt(undo, user="anna", from_ms=first * 1000, to_ms=(first + 9) * 1000)
-
-
-def damaged(content: bytes, rng: random.Random) -> bytes:
-    at = rng.randrange(len(content))
-    return rng.choice((content[:at], content[:at] + bytes((content[at] ^ 1 << rng.randrange(8),)) + content[at + 1 :]))
 
 
 @pytest.mark.slow

@@ -33,7 +33,7 @@ from rewinddb.storage.rocks import RocksEngine
 from rewinddb.wal.segment import parse_name
 from tests.backup.history_requests import log_info, plan_of
 from tests.backup.random_history import SETTINGS, History
-from tests.backup.recovery.restore.test_row_chunks import rows_in
+from tests.backup.recovery.restore.chunk_kit import rows_in
 from tests.backup.scripted_history import ignore_progress
 from tests.backup.vault_kit import OfflineVault
 from tests.storage.scans import index_entries

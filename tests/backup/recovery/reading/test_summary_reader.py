@@ -7,13 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from rewinddb.backup.recovery.queries import (
-    largest_groups,
-    variant_records,
-    write_groups,
-    write_series,
-    write_variants,
-)
+from rewinddb.backup.recovery.queries import largest_groups, variant_records, write_groups, write_series, write_variants
 from rewinddb.backup.recovery.queries.activity import FindActivity, find_activity
 from rewinddb.backup.recovery.queries.write_search import FindWrites, WritesFilter, find_writes
 from rewinddb.backup.recovery.reading import local_filters, summary_reader
@@ -26,9 +20,9 @@ from rewinddb.model.effect_types import PutSystem
 from rewinddb.model.origin import OriginMarks, QueryId, WritingQuery
 from rewinddb.server.jobs.pipe import NullPipe
 from tests.backup.history_requests import log_info, source_of
-from tests.backup.recovery.queries.test_row_histories import read as read_histories
+from tests.backup.recovery.queries.kit import read as read_histories
+from tests.backup.recovery.reading.filter_kit import add_local_filters, add_vault_filters, damaged
 from tests.backup.recovery.reading.random_traffic import RandomTraffic
-from tests.backup.recovery.reading.test_key_filters import add_local_filters, add_vault_filters, damaged
 from tests.backup.scripted_history import ScriptedHistory, put_row, second
 
 EVER = {"from_ms": 0, "to_ms": 1 << 42}

@@ -28,25 +28,13 @@ from rewinddb.backup.vaults.planning.recovery_target import parse_recovery_targe
 from rewinddb.model.effect import PUT_ROW, Kind
 from rewinddb.model.errors import UnfitArchive
 from rewinddb.model.keys import primary_key_bytes
-from rewinddb.model.packed_rows import compress_rows, unpack_rows
-from rewinddb.model.packed_rows import decode_rows as rows_in_plain
+from rewinddb.model.packed_rows import compress_rows
 from rewinddb.model.selection import TableName
 from tests.backup.plain_source import vault_source
 from tests.backup.random_history import History, random_histories
+from tests.backup.recovery.restore.chunk_kit import rows_in
 from tests.backup.scripted_history import RecordingPipe, ScriptedHistory, ignore_progress, make_table, put_row, row_of
 from tests.backup.vault_kit import OfflineVault
-
-
-def rows_in(chunks: list[RowChunk]) -> dict[int, dict[bytes, bytes]]:
-    found: dict[int, dict[bytes, bytes]] = {}
-    for chunk in chunks:
-        keys, rows = unpack_rows(chunk.packed)
-        assert rows_in_plain(chunk.plain) == (keys, rows)
-        assert (len(rows), sum(map(len, rows))) == (chunk.rows, chunk.row_bytes)
-        part = dict(zip(keys, rows, strict=True))
-        assert len(part) == len(keys) and not part.keys() & found.get(chunk.table_id, {}).keys()
-        found.setdefault(chunk.table_id, {}).update(part)
-    return found
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ from rethinkdb import r
 from rewinddb.backup.service.undo import conflict_files
 from rewinddb.model.errors import ReqlOpFailedError, ReqlPermissionError
 from tests.backup.service.fake_server import SYSTEM
-from tests.backup.service.undo.test_undo import ITEMS, ROWS, begin, shop, states, undo, written  # noqa: F401
+from tests.backup.service.undo.kit import ITEMS, ROWS, begin, shop, states, undo, written  # noqa: F401
 
 UNDOS = SYSTEM.table("undos")
 LAST = ROWS - 1

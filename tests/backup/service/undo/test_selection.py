@@ -5,7 +5,7 @@ from rethinkdb import r
 
 from rewinddb.cli.undo_report import format_undo
 from tests.backup.service.fake_server import SYSTEM
-from tests.backup.service.undo.test_undo import ITEMS, undo, written
+from tests.backup.service.undo.kit import ITEMS, undo, written
 
 
 @pytest.fixture

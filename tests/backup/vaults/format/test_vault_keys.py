@@ -33,9 +33,9 @@ from rewinddb.backup.vaults.format.vault_contents import list_contents
 from rewinddb.backup.vaults.lifecycle.copying import copy_vault
 from rewinddb.backup.vaults.lifecycle.retention import RetentionPolicy
 from rewinddb.model.errors import BadSetting, UnfitArchive
+from tests.backup.job_pipe import Pipe
 from tests.backup.random_history import CLUSTER
-from tests.backup.recovery.checks.test_verify import history  # noqa: F401  (a fixture)
-from tests.backup.test_vault_jobs import Pipe
+from tests.backup.recovery.checks.kit import history  # noqa: F401  (a fixture)
 from tests.backup.vault_kit import OfflineVault, objects
 
 

@@ -7,7 +7,7 @@ import pytest
 from rewinddb.migration.replication.worker import comparison
 from rewinddb.migration.replication.worker.comparison import RECHECK_INTERVAL_S, STABLE_S, TableComparison
 from rewinddb.migration.replication.worker.merge import FetchRows, FindRangeEnd, ReadRange
-from tests.migration.replication.worker.test_merge import KEYS, Copy, Reading, Source, digest, in_range
+from tests.migration.replication.worker.merge_kit import KEYS, Copy, Reading, Source, digest, in_range
 
 HISTORIES = 200
 STEP_S = 0.02

@@ -9,7 +9,7 @@ from rewinddb.dump.driver_client import ConnectionParams, ServerUnreachable
 from rewinddb.migration.replication.worker.connect import find_reachable_server
 from rewinddb.model.errors import ToolFailed
 from tests import pem
-from tests.dump.test_driver_client import ClosingPort, Port, short_timeouts  # noqa: F401  (a fixture)
+from tests.dump.fake_ports import ClosingPort, Port, short_timeouts  # noqa: F401  (a fixture)
 from tests.migration.fake_remote_server import FakeRemoteServer
 from tests.whole_server import in_thread, whole_server
 

@@ -14,7 +14,7 @@ from rewinddb.model.packed_rows import pack_rows
 from rewinddb.reql.feeds.change_stream import entries
 from rewinddb.reql.feeds.change_stream.registry import BUSY_POLL_S, TICK_S, StreamRegistry
 from tests.reql.feeds.change_stream.mirror import apply, clone
-from tests.reql.feeds.test_resume import FeedWorld, erase
+from tests.reql.feeds.log_kit import FeedWorld, erase
 
 DB, OTHER, T = r.db("test"), r.db("other"), r.table("t")
 
