@@ -202,7 +202,7 @@ def outcome_fields(incomplete: list[str], *, is_preview: bool = False) -> dict[s
 
 
 def last_line(document: Mapping[str, Any]) -> list[str]:
-    return ["restore successful"] * (document["state"] == "successful")
+    return ["restore successful"] if document["state"] == "successful" else []
 
 
 def warnings_of(row: Mapping[str, Any], where: Iterable[str]) -> list[str]:
@@ -236,7 +236,9 @@ def format_left_rows(row: Mapping[str, Any]) -> Iterator[str]:
 def format_disk_estimate(row: Mapping[str, Any]) -> list[str]:
     """Describes the field `disk_bytes` of a dry run, unless it is negligible."""
     size = row.get("disk_bytes", 0)
-    return [f"The rows and their log need up to about {format_size(size)} of disk space."] * (size >= _NOTABLE_BYTES)
+    if size < _NOTABLE_BYTES:
+        return []
+    return [f"The rows and their log need up to about {format_size(size)} of disk space."]
 
 
 def format_missing_keys(keys: Iterable[Any]) -> Iterator[str]:

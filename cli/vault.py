@@ -386,7 +386,7 @@ def add_schedule(name: str, selected: tuple[str, ...], vaults: tuple[str, ...], 
 
 
 def _format_schedule(row: Row) -> str:
-    task = " ".join([*["full"] * row.get("full", False), str(row["action"]), *row["databases"], *row["tables"]])
+    task = " ".join([*(["full"] if row.get("full") else []), str(row["action"]), *row["databases"], *row["tables"]])
     next_run = f", next {row['next_run']}" if row["next_run"] else ""
     runs = plural(row["runs"], "run") + ("" if row["enabled"] else ", paused")
     return f"{row['name']}: {task} at {row['cron']} ({row['timezone']}){next_run}, {runs}"

@@ -78,6 +78,26 @@ class Node:
     `soon(call)` schedules a call in this or the next reactor iteration; `soon_from_thread` does so from any thread.
     `loop.call_soon` and `loop.call_soon_threadsafe` are the fastest choices, saving 50 µs on an isolated commit. For
     `held`, see `waiters.DelayHook`.
+
+    The fields that hold state are valid as follows:
+
+    Lifecycle
+        _is_running        From `start` until the node fails or `stop` has drained it. Only then is `_ticker` active.
+        _is_open           While it runs and accepts proposals: not stopping, paused or suspended.
+        _stopping, failed  None until `stop` or `fail` is called, and then set for good.
+    The log
+        _pending           Each `Ready` with something to write, from `_handle` until it is reported as synced.
+        _syncs_done        Written by the log writer's thread, as is `_is_wake_posted`. `sync_count` follows it.
+        _unreadable_*      The entry whose reading failed last, and since when. Stale once it has been read.
+    Applying
+        applied_index      Always. The state machine's own may be ahead of it until a `Ready` is applied whole.
+        _unapplied         Empty between iterations, unless the node is paused or a retry is due (`_is_retry_due`).
+        revealed_index     On a leader that confirms the reads of followers. Otherwise it is old, and delays nothing.
+        is_paused          From `pause_applying` until `resume_applying` takes effect. `_pause_reason` is valid then.
+    Replacing the rows
+        damage             From the first damage until a snapshot has replaced the rows. It implies `is_paused`.
+        _refill            From the arrival of a snapshot for damaged rows until it is installed or discarded.
+        is_installing      While a snapshot of either kind replaces the rows. No `Ready` is handled meanwhile.
     """
 
     def __init__(
@@ -129,7 +149,7 @@ class Node:
         self.follower_reads = FollowerReads(self, self._transport.send, reactor, self._soon)
         self._before_iteration: Callable[[], object] | None = None  # see before_iteration
         self._is_iteration_scheduled = False
-        self._is_running = self._is_open = False  # _is_open: proposals are accepted
+        self._is_running = self._is_open = False
         self._pending: deque[tuple[Ready, bool]] = deque()  # not yet reported to the core; whether it was written
         self._thread = get_ident()
         self._syncs_done = 0  # completed syncs, counted by the log writer

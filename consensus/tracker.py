@@ -62,11 +62,15 @@ class Inflights:
 
 @dataclass(eq=False, slots=True)
 class Progress:
-    """The leader's view of one member's replication progress."""
+    """The leader's view of one member's replication progress.
+
+    Only `is_learner` is valid on every member. The other fields are valid on the leader, and start over with its term.
+    """
 
     next: int
-    """The next entry to send."""
+    """The next entry to send; always above `match`. A guess in PROBE, and the entry after the snapshot in SNAPSHOT."""
     inflights: Inflights
+    """The unacknowledged append messages. Used in REPLICATE, and empty in the other flows."""
     match: int = 0
     """The last index at which the member's log is known to match."""
     is_learner: bool = False
@@ -74,12 +78,15 @@ class Progress:
     flow_paused: bool = False
     """A probe is outstanding or the window is full: wait for an append or heartbeat reply."""
     pending_snapshot: int = 0
+    """In SNAPSHOT, the index of the snapshot being sent. Probing resumes after it if it is delivered.
+    It is 0 in the other flows.
+    """
     recent_active: bool = False
     """The member has replied since the last quorum check."""
     sent_commit: int = 0
     """The highest commit index sent to the member."""
     acked_stamp: int = -1
-    """The leader's clock when it sent the newest heartbeat that the member answered."""
+    """The leader's clock when it sent the newest heartbeat that the member answered; -1 before the first."""
 
     def copy(self) -> Progress:
         """A shallow copy that shares the in-flight window."""
@@ -197,7 +204,7 @@ class Membership:
             text += f" learners={_ids(self.learners)}"
         if self.learners_next:
             text += f" learners_next={_ids(self.learners_next)}"
-        return text + " autoleave" * self.auto_leave
+        return f"{text} autoleave" if self.auto_leave else text
 
 
 def _ids(members: Iterable[int]) -> str:

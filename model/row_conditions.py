@@ -352,5 +352,5 @@ def describe_uncovered(tables: Sequence[str]) -> list[str]:
 
 
 def describe_dropped(name: str) -> str:
-    undrop = shlex.join(["rewinddb", "undrop", *["--"] * name.startswith("-"), name])
+    undrop = shlex.join(["rewinddb", "undrop", *(["--"] if name.startswith("-") else []), name])
     return f"{name} has been dropped since the target. `{undrop}` brings it back. Then repeat the restore."

@@ -78,7 +78,9 @@ class QueryLog:
     def name(self, user: str, address: tuple[str, int], body: bytes) -> str:
         """Describes a query together with its label, user, address and tags."""
         label, tags = label_and_tags(body)
-        origin = f"user {json.dumps(user)} from {address[0]}:{address[1]}" + (f", tags {json.dumps(tags)}" * bool(tags))
+        origin = f"user {json.dumps(user)} from {address[0]}:{address[1]}"
+        if tags:
+            origin += f", tags {json.dumps(tags)}"
         return f"{label and f'{label}: '}{self.text(body)} ({origin})"
 
     def slow(
@@ -87,7 +89,7 @@ class QueryLog:
         """Logs a query that took `seconds` to finish or to return its first batch."""
         name = self.name(user, address, body)
         rows, index = (0, "") if response is None else (response.rows_read, response.index_used)
-        reads = f"; read {rows:,} row{'s' * (rows != 1)}" if rows or index else ""
+        reads = f"; read {rows:,} row{'' if rows == 1 else 's'}" if rows or index else ""
         ending = f" with index {json.dumps(index)}" if index else self._index_advice(body, name)
         log.warning("slow query, %.3f s: %s%s%s", seconds, name, reads, ending)
 

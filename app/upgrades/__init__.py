@@ -1,4 +1,7 @@
-"""Upgrades the data directory of an earlier release, so that no other package has to know its forms.
+"""Upgrades the data directory of an earlier release.
+
+Old forms that need no rewriting are recognized where they are read, as in `storage/sindex.py`,
+`storage/rocks_options.py` and `branches/provenance.py`.
 
 runner        runs the numbered migrations at startup, and records how many a directory has had
 migrations    the migrations, which docs/formats.md lists

@@ -2,6 +2,9 @@
 
 Invariant: a migration is recorded only after its changes are durable, and repeating one changes nothing. A server that
 is killed at any point therefore completes the upgrade at its next start.
+
+If a migration meets damaged storage, the later ones still run, and the next start repeats them all from that one on.
+A migration must therefore not depend on the success of an earlier one that reads the storage.
 """
 
 import logging
@@ -36,7 +39,8 @@ def migrate(directory: DataDirectory) -> None:
                 "It must be writable and have space. The next start continues the upgrade.",
             ) from error
         else:
-            done += number == done + 1
+            if number == done + 1:  # no earlier one has failed
+                done = number
     if done > recorded:
         try:
             directory.replace_file(RECORD, f"{done}\n")

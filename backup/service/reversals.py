@@ -27,7 +27,7 @@ def describe_leftover(left: Leftover) -> str:
 
 def _advice(left: Leftover) -> str:
     if left.what in (DATABASE, TABLE) and left.change in (DROPPED, RESTORED):
-        flags = ["--replace"] * (left.change == RESTORED)
+        flags = ["--replace"] if left.change == RESTORED else []
         return f"`{undrop_command(left.name, left.log_index, *flags)}` brings it back."
     if left.what == DATABASE:
         if left.change == CREATED:

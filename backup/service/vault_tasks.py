@@ -1,4 +1,19 @@
-"""Runs vault tasks (verify, drill, expire, copy and others) in worker processes, and keeps the listings current."""
+"""Runs vault tasks (verify, drill, expire, copy and others) in worker processes, and keeps the listings current.
+
+A task runs on each of its vaults in three steps: `_request` names the work, a worker does it, and `_record` brings the
+catalog up to date with its result. The vault is then listed again.
+
+    task            request              result
+    look            ListVault            VaultListing
+    verify          VerifyVault          VerifySummary
+    drill           RunDrill             DrillReport
+    synthesise      SynthesiseImage      ImageSummary
+    consolidate     ConsolidateImages    ConsolidationReport
+    sync            SyncVault            SyncReport
+    hold, release   SetHolds             HoldReport
+    delete          DeleteImages         DeletionReport
+    expire          ExpireImages         DeletionReport
+"""
 
 import logging
 import secrets
@@ -128,7 +143,7 @@ class VaultTaskRunner:
                 failures.append(f"{where}: {error}")
                 continue
             results[name], problems = result, _problems(result)
-            problems[:] = [limit_advice(problem, name) for problem in problems]
+            problems[:] = [limit_advice(problem, name) for problem in problems]  # this changes the result too
             job.row = replace(job.row, result=to_datum(results))
             if problems:
                 count = f"{len(problems)} problems, the first" if problems[1:] else "1 problem"
@@ -139,17 +154,11 @@ class VaultTaskRunner:
             failures += filter(None, [await job.wait_for(self.recovery_file.find_problem(job.row.vaults))])
         if failures:
             raise RewindError("; ".join(failures))
-        reports = [result for result in results.values() if isinstance(result, DeletionReport | HoldReport)]
-        if missing := [image for image in job.row.images if not any(image in report.images for report in reports)]:
-            vaults = ", ".join(job.row.vaults)
-            raise RewindError(f"There is no base backup {', '.join(missing)} in any of the vaults {vaults}.")
+        _check_images_found(job.row, results.values())
         for name, result in results.items():
-            if isinstance(result, ImageSummary) or (isinstance(result, ConsolidationReport) and result.images):
+            if _has_new_image(result):
                 self.after_new_image(name)
-        counted = [
-            result for result in results.values() if isinstance(result, VerifySummary | DrillReport | ImageSummary)
-        ]
-        return replace(job.row, phase=None, rows=sum(result.rows for result in counted))
+        return replace(job.row, phase=None, rows=sum(map(_row_count, results.values())))
 
     def after_new_image(self, vault_name: str) -> None:
         """Queues an expiry task after a new base backup. A vault without a retention policy is only listed."""
@@ -221,19 +230,31 @@ class VaultTaskRunner:
         finally:
             job.on_cancel = None
             await self.context.in_thread(remove_tree, scratch)
-        if isinstance(result, DeletionReport):
-            result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
-            if not result.dry_run:
-                await self._mark_expired(vault, result.images)
-        if isinstance(result, HoldReport):
-            result = result if result.held else HoldReport(list(dict.fromkeys([*result.images, *lost])), held=False)
-            await self._record_holds(vault, dict.fromkeys(result.images, result.held))
+        result = await self._record(vault, result, deleted, lost)
         if target is not None:
             await job.wait_for(self.refresh_listing(target), keeps_running=True)
         elif isinstance(result, VaultListing):
             await job.wait_for(self._record_listing(vault, result, began_ms), keeps_running=True)
         elif isinstance(result, VerifySummary) or not _problems(result):  # a verification marks damaged backups
             await job.wait_for(self.refresh_listing(vault), keeps_running=True)
+        return result
+
+    async def _record(
+        self, vault: VaultDocument, result: TaskResult, deleted: list[str], lost: list[str]
+    ) -> TaskResult:
+        """Records deletions and holds in the catalog. Returns the result with the backups that no worker could report.
+
+        Those were `deleted` by an earlier attempt, or were `lost` and are now given up.
+        """
+        match result:
+            case DeletionReport():
+                result = structs.replace(result, images=list(dict.fromkeys([*deleted, *result.images, *lost])))
+                if not result.dry_run:
+                    await self._mark_expired(vault, result.images)
+            case HoldReport():
+                if not result.held:
+                    result = HoldReport(list(dict.fromkeys([*result.images, *lost])), held=False)
+                await self._record_holds(vault, dict.fromkeys(result.images, result.held))
         return result
 
     def _given_up(self, task: TaskJob, vault: VaultDocument) -> list[str]:
@@ -385,6 +406,23 @@ class VaultTaskRunner:
 
 def _problems(result: TaskResult) -> list[str]:
     return result.problems if isinstance(result, VerifySummary | DrillReport | SyncReport) else []
+
+
+def _row_count(result: TaskResult) -> int:
+    return result.rows if isinstance(result, VerifySummary | DrillReport | ImageSummary) else 0
+
+
+def _has_new_image(result: TaskResult) -> bool:
+    return isinstance(result, ImageSummary) or (isinstance(result, ConsolidationReport) and bool(result.images))
+
+
+def _check_images_found(task: TaskJob, results: Iterable[TaskResult]) -> None:
+    """Raises RewindError if the task names a base backup that none of its vaults has."""
+    found = {image for one in results if isinstance(one, DeletionReport | HoldReport) for image in one.images}
+    if missing := [image for image in task.images if image not in found]:
+        raise RewindError(
+            f"There is no base backup {', '.join(missing)} in any of the vaults {', '.join(task.vaults)}."
+        )
 
 
 def mark_expired(vault_name: str, deleted: list[str], catalog: Catalog) -> Iterator[Effect]:

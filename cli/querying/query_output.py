@@ -88,10 +88,10 @@ def _format_table(rows: Iterator[Any], has_footer: bool) -> Iterator[str]:
         lines = format_table(fields, ([record.get(field, "") for field in fields] for record in records), has_rows=True)
         if width is not None and (is_expanded := is_expanded or not fits_width(lines, width)):
             lines = format_records(records, width)
-        yield "\n" * bool(count) + "\n".join(lines) + "\n"
+        yield ("\n" if count else "") + "\n".join(lines) + "\n"
         count += len(batch)
     if has_footer:
-        yield "\n" * is_expanded + f"({plural(count, 'row')})\n"
+        yield ("\n" if is_expanded else "") + f"({plural(count, 'row')})\n"
 
 
 def _summarize_keys(row: dict[str, Any]) -> dict[str, Any]:

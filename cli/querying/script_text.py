@@ -76,7 +76,7 @@ class ScriptText:
 
     def take(self, part: str, *, is_last: bool = True) -> str:
         """Adds a part, and returns the statements that are now complete. Raises BadSetting."""
-        text = re.sub(r"\r\n?", "\n", part.removeprefix("\n" * self._follows_return))
+        text = re.sub(r"\r\n?", "\n", part.removeprefix("\n") if self._follows_return else part)
         self._follows_return = part.endswith("\r")
         lines = list(_logical_lines((self._pending + text).removeprefix("\ufeff")))
         if self._margin is None:

@@ -137,7 +137,7 @@ def detect_layout(
         raise several_tables_error(name, [first_line, first_line + best.title_lines], is_complete=True)
     if not best.is_certain:
         count = first_line - 1 + best.title_lines
-        options = f"--delimiter {format_delimiter(best.delimiter)} " * (best.delimiter != default)
+        options = f"--delimiter {format_delimiter(best.delimiter)} " if best.delimiter != default else ""
         options += f"--skip-lines {count}"
         hint = f"If the names are in line {count + 1}, add {options}."
         if best.evidence.is_row:
@@ -206,7 +206,7 @@ def _splits_row(reading: _Reading, others: list[_Reading]) -> bool:
 
 
 def _skipped_row_error(reading: _Reading, row: CsvRecord, name: str, lines_above: int) -> UnfitArchive:
-    options = f"--delimiter {format_delimiter(reading.delimiter)} " * (reading.delimiter != ",")
+    options = f"--delimiter {format_delimiter(reading.delimiter)} " if reading.delimiter != "," else ""
     line = lines_above + reading.first.line
     top = next(record for record in reading.title if len(record.cells) >= len(row.cells))
     other = f"remove the additional cells from line {line} on, or save those lines in a file of their own"

@@ -87,4 +87,4 @@ def replicate_arguments(source: SourceSettings) -> str:
         ("--max-rate", str(source.max_bytes_per_second or "")),
     )
     words = [word for option in options if option[1] for word in option]
-    return shlex.join([source.url, *words, *["--full-speed"] * source.full_speed, "--replace"])
+    return shlex.join([source.url, *words, *(["--full-speed"] if source.full_speed else []), "--replace"])

@@ -89,16 +89,24 @@ class SyncStateRecorder:
 def _next_state(
     stored: SyncState, table: ReplicatedTable | None, heartbeat: LeaderHeartbeat, is_forced: bool
 ) -> SyncState:
-    if table is None or table.proofs.since_ms is None:
+    """Returns what the log should say about a table. `table` is None if this leader does not replicate it."""
+    if table is None or table.proofs.since_ms is None:  # nothing is proved now: a gap begins or continues
         return SyncState(in_step=False, since_ms=_gap_start(stored, table, heartbeat))
     proofs = table.proofs
-    if not stored.in_step or stored.since_ms != proofs.since_ms:
+    is_new_period = not stored.in_step or stored.since_ms != proofs.since_ms
+    if is_new_period:
         stored = SyncState(in_step=True, since_ms=table.proofs.since_ms, lost_ms=_gap_start(stored, table, heartbeat))
         if table.unbroken_ms is not None:
             stored = replace(stored, unbroken=(stored.since_ms, table.unbroken_ms))
-    elif not is_forced and table.last_change_ms < (stored.proved_ms or 0) <= proofs.proved_ms:
-        return stored
+    elif not is_forced and _is_idle(stored, table):
+        return stored  # the heartbeat carries its newer proofs
     return replace(stored, proved_ms=proofs.proved_ms, proved_index=proofs.proved_index)
+
+
+def _is_idle(stored: SyncState, table: ReplicatedTable) -> bool:
+    """Whether the logged proof follows the table's last change, and claims no more than the newest proof does."""
+    logged_ms = stored.proved_ms or 0
+    return table.last_change_ms < logged_ms <= table.proofs.proved_ms
 
 
 def _gap_start(stored: SyncState, table: ReplicatedTable | None, heartbeat: LeaderHeartbeat) -> Number:

@@ -14,7 +14,8 @@ Need = tuple[str, ...]
 
 def row_needs(name: TableName, has_hook: bool) -> list[Need]:
     """Returns the permissions for repairing a table's rows. Bypassing its write hook also requires `config`."""
-    return [(permission, name.database, str(name.table)) for permission in ("read", "write", *["config"] * has_hook)]
+    needed = ("read", "write", "config") if has_hook else ("read", "write")
+    return [(permission, name.database, str(name.table)) for permission in needed]
 
 
 def missing_permissions(session: DriverSession, needs: Iterable[Need]) -> list[Need]:

@@ -132,27 +132,16 @@ class Rescue:
         """Pairs each table at the later target with its earlier state, and with its table at the destination."""
         configs = table_configs(self._session, "id", "primary_key", "write_hook")
         names = {config["id"]: name for name, config in configs.items()} if self.follows_renames else {}
-        erasures, dropped = read_erasure_list(self._session), list(self.earlier)
-        known, selected = {one.id for one in erasures}, {later.uuid for later, _ in self.tables}
-        for one in self.source_erasures:
-            if one.id not in known and any(uuid in selected for _, uuid in one.tables):
-                warn(
-                    f"The source erased {plural(len(one.keys.digests), 'row')} of {one.name} at log index "
-                    f"{one.log_index}. The keys are not recorded, so repeat that `rewinddb erase` at the destination."
-                )
+        erasures = read_erasure_list(self._session)
+        self._warn_of_missing_erasures(erasures, warn)
+        unpaired = list(self.earlier)
         for later, name in self.tables:
-            same = [one for one in dropped if one.uuid == later.uuid] or [
-                one for one in dropped if one.name == later.name
-            ]
-            earlier = same[0] if same else None
-            dropped = [one for one in dropped if one is not earlier]
+            earlier = _earlier_state(later, unpaired)
+            unpaired = [one for one in unpaired if one is not earlier]
             name = names.get((earlier or later).uuid, name)
             config = configs.get(name)
-            if config is not None and config["primary_key"] != later.primary_key:
-                raise ToolFailed(
-                    f"{name} has the primary key `{config['primary_key']}` there, and not `{later.primary_key}`.",
-                    "Leave it out with -i, or rescue it under another name with --as.",
-                )
+            if config is not None:
+                _check_primary_key(name, config["primary_key"], later)
             uuids = {later.uuid, (earlier or later).uuid, config and config["id"]}
             yield TableRescue(
                 TablePlan(later, name, is_new=config is None and earlier is None),
@@ -163,8 +152,18 @@ class Rescue:
                 verdicts=[one.verdict for one in (earlier, later) if one is not None and one.verdict is not None],
                 keys=self.changed_keys(later.name) if earlier is not None and earlier.uuid == later.uuid else None,
             )
-        for table in dropped:
+        for table in unpaired:
             warn(f"{table.name} was dropped between the two targets. It is not dropped at the destination.")
+
+    def _warn_of_missing_erasures(self, at_destination: Sequence[Erasure], warn: Callable[[str], None]) -> None:
+        """Warns of each erasure in a selected table that only the source has had."""
+        known, selected = {one.id for one in at_destination}, {later.uuid for later, _ in self.tables}
+        for one in self.source_erasures:
+            if one.id not in known and any(uuid in selected for _, uuid in one.tables):
+                warn(
+                    f"The source erased {plural(len(one.keys.digests), 'row')} of {one.name} at log index "
+                    f"{one.log_index}. The keys are not recorded, so repeat that `rewinddb erase` at the destination."
+                )
 
     def _rescue(self, table: TableRescue, is_dry: bool) -> None:
         later = table.counts.past.side
@@ -209,3 +208,18 @@ class Rescue:
         old, new = (rows_by_key(side.rows(keys), primary_key) for side in (table.earlier, table.counts.past.side))
         writer = ConditionalWriter(self._session, name, primary_key, table.has_hook)
         return writer.replace(Replacement(key, old.get(key), new.get(key)) for key in keys)
+
+
+def _earlier_state(later: TableAtTarget, candidates: Sequence[TableAtTarget]) -> TableAtTarget | None:
+    """Returns the same table, even if it was renamed, or else the one that it has replaced under its name."""
+    same = [one for one in candidates if one.uuid == later.uuid]
+    namesakes = [one for one in candidates if one.name == later.name]
+    return next(iter(same or namesakes), None)
+
+
+def _check_primary_key(name: TableName, at_destination: str, later: TableAtTarget) -> None:
+    if at_destination != later.primary_key:
+        raise ToolFailed(
+            f"{name} has the primary key `{at_destination}` there, and not `{later.primary_key}`.",
+            "Leave it out with -i, or rescue it under another name with --as.",
+        )

@@ -77,30 +77,22 @@ class ScanRequest:
         return bool(self.wanted) and not env.records_reads and not all(one.is_lookup for one in self.filters)
 
     def plan_table_scan(self, env: Env, source: ScannedTable) -> PlannedScan:
+        """Chooses among the reads that the module lists."""
         required, order = self.required(source), self.order
-        known, restricted = required.known, required.keys
-        if order is not None and (ordered := ready_plans(env, self._order_plans(required))):
-            rivals = partial(self._filter_plans, env, source) if restricted or required.alternatives else None
-            rows_read = env.rows_read
-            if (rows := first_rows(env, source, ordered, required, rivals)) is not None:
-                # An index on `t` alone finds the page of one `org`, but may pass over many rows of others.
-                if env.rows_read - rows_read > MAX_WASTE * order.limit:
-                    self.advise(env, source)
-                return None, rows
-        plans = self._filter_plans(env, source)
-        bounds = (
-            _bounds(env, source, bounds_plan(None, known, restricted, plans)) if known.primary in restricted else None
-        )
-        if order is not None and order.subject == known.primary and order.limit <= max_sorted_lookups(env, source):
-            self.wanted = order.limit
-        if bounds is None and (not plans or order is not None):
+        if order is not None and (rows := self._read_in_index_order(env, source, order)) is not None:
+            return None, rows
+        known, plans = required.known, self._filter_plans(env, source)
+        bounds = None
+        if known.primary in required.keys:
+            bounds = _bounds(env, source, bounds_plan(None, known, required.keys, plans))
+        primary_order = order if order is not None and order.subject == known.primary else None
+        if primary_order is not None and primary_order.limit <= max_sorted_lookups(env, source):
+            self.wanted = primary_order.limit
+        if bounds is None and (not plans or order is not None):  # no index serves the filters, or none the order
             self.advise(env, source)
-        if order is None or order.subject != known.primary or not self.wanted:
-            return bounds, _filter_read(env, source, plans, bool(self.wanted))
-        paths = () if self.filters else (IndexPath(None, [ALL_KEYS]),)  # with filters, it may well be a whole scan
-        Plan((Rule.PRIMARY_ORDER,), paths, self.filters, order).report(env, source)
-        inner = _filter_read(env, source, plans, stops_early=True)
-        return bounds, FirstRowsRead(source, inner, lambda rows: required.keep_texts(required.filters, rows)[0], order)
+        if primary_order is not None and self.wanted:
+            return bounds, self._read_in_primary_order(env, source, plans, primary_order)
+        return bounds, _filter_read(env, source, plans, bool(self.wanted))
 
     def plan_index_scan(self, env: Env, source: ScannedTable, index: Index) -> PlannedScan:
         if index.definition.get("multi"):
@@ -114,6 +106,27 @@ class ScanRequest:
         """Offers the statistics an index for a table that is about to be scanned, or read beyond a page."""
         if env.call is not None:
             env.call.advise(partial(suggest_for_scan, env, source, self.filters, self.order, self.wanted))
+
+    def _read_in_index_order(self, env: Env, source: ScannedTable, order: Order) -> PlannedRead | None:
+        """Finds the first rows through an index. Returns None if none has that order, or if sorting is cheaper."""
+        required = self.required(source)
+        if not (ordered := ready_plans(env, self._order_plans(required))):
+            return None
+        rivals = partial(self._filter_plans, env, source) if required.keys or required.alternatives else None
+        rows_read = env.rows_read
+        rows = first_rows(env, source, ordered, required, rivals)
+        # An index on `t` alone finds the page of one `org`, but may pass over many rows of others.
+        if rows is not None and env.rows_read - rows_read > MAX_WASTE * order.limit:
+            self.advise(env, source)
+        return rows
+
+    def _read_in_primary_order(self, env: Env, source: ScannedTable, plans: list[Plan], order: Order) -> PlannedRead:
+        """The scan has that order already, so it only has to stop once enough rows have passed."""
+        required = self.required(source)
+        paths = () if self.filters else (IndexPath(None, [ALL_KEYS]),)  # with filters, it may well be a whole scan
+        Plan((Rule.PRIMARY_ORDER,), paths, self.filters, order).report(env, source)
+        inner = _filter_read(env, source, plans, stops_early=True)
+        return FirstRowsRead(source, inner, lambda rows: required.keep_texts(required.filters, rows)[0], order)
 
     def _order_plans(self, required: Restrictions) -> list[Plan]:
         if self._ordered is None:

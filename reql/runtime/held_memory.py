@@ -7,6 +7,7 @@ are rarely uniform enough for a sample, but does not enter what queries share, s
 import gc
 from collections import deque
 from itertools import compress
+from operator import or_
 from sys import getsizeof
 from types import CellType, FunctionType, GeneratorType
 from typing import Any, Final
@@ -22,6 +23,8 @@ _OWN_MODULES: Final = tuple(f"{_REQL}.{package}." for package in ("streams", "te
 
 
 class _IsEntered(dict[type, bool]):
+    """Caches, by type, whether the references of an object are followed."""
+
     def __missing__(self, kind: type) -> bool:
         self[kind] = is_entered = kind in _CONTAINERS or kind.__module__.startswith(_OWN_MODULES)
         return is_entered
@@ -39,10 +42,13 @@ def measure_bytes(roots: list[Any], maybe_yield: MaybeYield) -> int:
         del waiting[-STEP_OBJECTS:]
         sizes = list(map(getsizeof, values))
         total += sum(sizes)
+        # Most values are small strings and numbers, which need nothing more. `map` skips them without any bytecode.
         is_entered = map(_IS_ENTERED.__getitem__, map(type, values))
-        for value in compress(values, map(max, is_entered, map(SHARED_BYTES.__le__, sizes), strict=True)):
+        is_large = map(SHARED_BYTES.__le__, sizes)
+        is_entered_or_large = map(or_, is_entered, is_large, strict=True)
+        for value in compress(values, is_entered_or_large):
             if id(value) in seen:
-                total -= getsizeof(value)
+                total -= getsizeof(value)  # it was counted at its first reference
             else:
                 seen.add(id(value))
                 if value.__class__ is FunctionType:

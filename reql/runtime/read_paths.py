@@ -190,7 +190,9 @@ def _steps_into(term: Any, others: list[Any], steps: tuple[Any, ...]) -> tuple[A
     if not others:
         return (LENGTH,) if term in (Term.COUNT, Term.IS_EMPTY) else ()
     if kinds == (str,):
-        return (others[0], *steps) if term in _FIELD_ACCESS else (others[0], Test.PRESENCE) * (term == Term.HAS_FIELDS)
+        if term in _FIELD_ACCESS:
+            return (others[0], *steps)
+        return (others[0], Test.PRESENCE) if term == Term.HAS_FIELDS else ()
     if term in (Term.EQ, Term.NE):
         return (_Compared(others[0]),) if others == [None] or kinds == (Parameter,) else ()
     if not {int, Parameter}.issuperset(kinds):

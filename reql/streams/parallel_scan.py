@@ -12,6 +12,7 @@ from typing import Any, Protocol
 
 from rewinddb.model.key_splits import Range
 from rewinddb.reql.context.env import Env
+from rewinddb.reql.streams.stream_base import Stream
 
 
 class NotParallelizable(Exception):
@@ -63,7 +64,7 @@ class StreamConsumer(Protocol):
     def is_full(self) -> bool:
         """Whether it accepts no more rows for now. The stream is resumed later."""
 
-    def read(self, env: Env, stream: Any) -> None:
+    def read(self, env: Env, stream: Stream) -> None:
         """Consumes rows until the stream ends or the consumer is full."""
 
     def part(self, env: Env) -> StreamConsumer | None:
@@ -85,11 +86,11 @@ class ScanStrategy(Protocol):
     def log_index(self) -> int:
         """That of the state to read, which the process must hold; 0 for the present one."""
 
-    def read(self, env: Env, stream: Any, consumer: StreamConsumer) -> None:
+    def read(self, env: Env, stream: Stream, consumer: StreamConsumer) -> None:
         """Feeds all rows of a `RangeSource`-backed stream to a consumer."""
 
 
-def read_all(env: Env, stream: Any, consumer: StreamConsumer) -> None:
+def read_all(env: Env, stream: Stream, consumer: StreamConsumer) -> None:
     """Feeds all rows of a stream to a consumer, in parallel if possible."""
     if env.parts is None or stream.scan is None:
         consumer.read(env, stream)
@@ -114,9 +115,9 @@ class PartScan:
         self._keys = keys
         self._before = before
         self._ends = ends
-        self._is_reading = False
+        self._is_reading = False  # a stream that is read meanwhile belongs to a subquery, and is read whole
 
-    def read(self, env: Env, stream: Any, consumer: StreamConsumer) -> None:
+    def read(self, env: Env, stream: Stream, consumer: StreamConsumer) -> None:
         """See `ScanStrategy`."""
         if self._is_reading:
             consumer.read(env, stream)

@@ -159,7 +159,8 @@ class AccidentReporter:
                     reports.append(_Report(found, self._describe(self._widened(found), []), is_sent=False))
                 if not goes_on:
                     shapes[shape] = history
-                    protected += [found.first_index] * is_unusual
+                    if is_unusual:
+                        protected.append(found.first_index)
                     yield FINDINGS.delete(found.key)
                 elif is_sent and not found.is_reported:
                     yield FINDINGS.put(catalog, found.key, replace(found, is_reported=True))
@@ -196,8 +197,9 @@ class AccidentReporter:
             del self._reported[next(iter(self._reported))]
         if is_repeated:
             return []
-        state = [GOES_ON] if goes_on else [HAS_ENDED] * (earlier is not None)
-        state += [LEADER_CHANGED] * (found is not stored)
+        state = [GOES_ON] if goes_on else [HAS_ENDED] if earlier is not None else []
+        if found is not stored:
+            state.append(LEADER_CHANGED)
         return [
             _Report(found, self._describe(replace(found, is_final=found.is_final and not goes_on), state), is_sent=True)
         ]
@@ -209,8 +211,12 @@ class AccidentReporter:
             advice = [_undrop_advice(found, self.documents.catalog())]
         else:
             advice = [f"To preview the repair, run `rewinddb undo {_ids(found)} --dry-run`."]
-            if doubts := [MAY_INCLUDE] * found.may_include_correct + [MAY_MISS] * found.may_miss_wrong:
-                advice += [*doubts, f"To check the queries, run `{_writes_command(found)}`."]
+            if found.may_include_correct:
+                advice.append(MAY_INCLUDE)
+            if found.may_miss_wrong:
+                advice.append(MAY_MISS)
+            if found.may_include_correct or found.may_miss_wrong:
+                advice.append(f"To check the queries, run `{_writes_command(found)}`.")
         return " ".join([f"{_summary(found)}.", *state, *advice])
 
 
@@ -238,7 +244,9 @@ def _alert(reports: Sequence[_Report], targets: Sequence[str], now_ms: int) -> A
     """Lists the largest ones, newest first, which is the order in which they can be repaired."""
     sentences, findings = [], [report.found for report in reports]
     for found, text, _ in reversed(_largest(reports)):
-        sentences += [f"Destructive query: {text}", *[f"Query text: {_quoted(found.text)}."] * bool(found.text)]
+        sentences.append(f"Destructive query: {text}")
+        if found.text:
+            sentences.append(f"Query text: {_quoted(found.text)}.")
     if len(reports) > MAX_LISTED:
         sentences.append(f"The server's log has {len(reports) - MAX_LISTED} more.")
     queries = {found.query: found.queries for found in findings}

@@ -122,8 +122,11 @@ def _send_separately(
     """Sends each alert whole, or else in shorter parts, or else without its details. Raises the last refusal."""
     refusals: list[MessageRefused] = []
     for alert in alerts:
-        attempts = [(alert, messages.CHAT_LENGTH), *[(alert, SHORT_CHAT_LENGTH)] * (target.kind == messages.SLACK)]
-        attempts += [(messages.without_details(alert), messages.CHAT_LENGTH)] * (alert.type != ALERT_TEST)
+        attempts = [(alert, messages.CHAT_LENGTH)]
+        if target.kind == messages.SLACK:
+            attempts.append((alert, SHORT_CHAT_LENGTH))
+        if alert.type != ALERT_TEST:
+            attempts.append((messages.without_details(alert), messages.CHAT_LENGTH))
         for version, chat_length in attempts:
             try:
                 _send_together(target, source, [version], delivered, chat_length)

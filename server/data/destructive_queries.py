@@ -388,7 +388,7 @@ class DestructiveQueries:
                 run.total_rows, run.time_ms, run.batches = found.total_rows, found.time_ms, found.queries
                 deleted, changed = (0, found.rows) if "changed" in found.action else (found.rows, 0)
                 run.counts = Counts(found.queries, found.inserted, deleted, changed, found.rows)
-                run.addresses = dict.fromkeys([found.address, *["(other)"] * (found.addresses > 1)])
+                run.addresses = dict.fromkeys([found.address, "(other)"] if found.addresses > 1 else [found.address])
                 run.is_resumed, run.has_neighbors = True, found.may_miss_wrong
                 run.unfinished = 1  # the document lacks its newest rows, which its ID will cover
                 return
@@ -658,7 +658,7 @@ def _finding(run: _Run) -> DestructiveQuery:
     return DestructiveQuery(
         query=str(run.founder),
         # Steady traffic has a history of its own, so that it does not make an accident with its text routine.
-        shape=_shape(run.user, run.text + " (steady)" * is_steady, run.name),
+        shape=_shape(run.user, f"{run.text} (steady)" if is_steady else run.text, run.name),
         user=run.user,
         address=next(iter(run.addresses)),
         time_ms=run.time_ms,

@@ -23,6 +23,7 @@ from rewinddb.model.key_splits import Range
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.streams.parallel_scan import NotParallelizable, RangeSource, StreamConsumer
+from rewinddb.reql.streams.stream_base import Stream
 from rewinddb.server.readers.messages import ScanPartRequest, ScanPartResult
 
 SOLO_SCAN_S: Final = 0.005  # CPU time for which a term scans alone
@@ -80,7 +81,18 @@ class ScanHost(Protocol):
 
 
 class ScanSplitter:
-    """Controls the scans of one query; implements `reql.streams.parallel_scan.ScanStrategy`."""
+    """Controls the scans of one query; implements `reql.streams.parallel_scan.ScanStrategy`.
+
+    `read` steers a stream only through its `RangeSource`: `ends` interrupts the scan, and `restrict` moves it on. What
+    happens to the rest of a long scan depends on three independent facts:
+
+        _is_reading   True within `read`. A scan that begins meanwhile belongs to a subquery, and is simply read.
+        _may_divide   Whether other processes may run parts. Each repeats the query up to this scan, so it is False
+                      for good once that would take long or raise an error.
+        is_answered   Whether a response was sent. Until then, the whole query may move to another process.
+
+    `is_long` decides nothing here. It reports to the host that some scan outlasted `SOLO_SCAN_S`.
+    """
 
     __slots__ = (
         "_body",
@@ -99,18 +111,18 @@ class ScanSplitter:
 
     def __init__(self, body: bytes, user: str, process: ScanHost) -> None:
         self.now_s: float | None = None
-        self.is_answered = False  # once any response is sent, the query must stay in this process
+        self.is_answered = False
         self.is_long = False
         self._body = body
         self._user = user
         self._process = process
         self._start_s = process.seconds()
-        self._stream: Any = None  # the current or most recent stream
+        self._stream: Stream | None = None  # the current or most recent stream
         self._stream_number = -1  # the number of streams read before it
         self._may_divide = True
         self._is_reading = False
 
-    def read(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
+    def read(self, env: Env, stream: Stream, reading: StreamConsumer) -> None:
         """See `reql.streams.parallel_scan.ScanStrategy`."""
         if self._is_reading:
             reading.read(env, stream)
@@ -135,13 +147,16 @@ class ScanSplitter:
             self._is_reading = False
             scan.ends = None
 
-    def _read_rest(self, env: Env, stream: Any, reading: StreamConsumer) -> None:
+    def _read_rest(self, env: Env, stream: Stream, reading: StreamConsumer) -> None:
+        """Continues a long scan: in another process, in parts, or alone, whichever is possible first."""
         self.is_long = True
-        process, scan = self._process, stream.scan
+        process = self._process
+        scan: RangeSource = stream.scan
         may_forward = not reading.streams_rows and not self.is_answered
         if may_forward and process.forwards_scans:
             process.forward_long_scan(self._body)
         rest = scan.rest
+        assert rest is not None
         peers = process.peers() if self._may_divide else ()
         if peers and reading.part(env) is not None and process.is_divisible(self._body):
             number, log_index = self._stream_number, env.prepare_rows().log_index
@@ -161,7 +176,7 @@ class ParallelScan:
     def __init__(
         self,
         env: Env,
-        stream: Any,
+        stream: Stream,
         reading: StreamConsumer,
         whole: ScanPartRequest,
         peers: Sequence[ScanWorker],
@@ -175,7 +190,7 @@ class ParallelScan:
         self._peers = peers
         self._process = process
         self._unassigned: list[Range] = []  # unassigned ranges, in scan order
-        self._in_flight: dict[ScanWorker, int | None] = {}
+        self._in_flight: dict[ScanWorker, int | None] = {}  # the part's number; None while it is being requested
         self._next = self._start_key(whole.keys)  # all rows up to this key have been merged
         self._results: dict[bytes, tuple[bytes, Any]] = {}  # start key of a part -> (end key, result)
         self._is_abandoned = False  # fall back to a sequential scan
@@ -197,7 +212,12 @@ class ParallelScan:
 
     def _start_key(self, keys: Range) -> bytes:
         """The bound of a range at which scanning starts."""
-        return keys[self._scan.is_reverse]
+        low, high = keys
+        return high if self._scan.is_reverse else low
+
+    def _end_key(self, keys: Range) -> bytes:
+        low, high = keys
+        return low if self._scan.is_reverse else high
 
     def _step(self) -> bool:
         """Performs the next step. Returns False when there is none."""
@@ -268,7 +288,7 @@ class ParallelScan:
         self._add_unassigned([keys])
 
     def _store_result(self, keys: Range, result: Any, rest: Range | None) -> None:
-        end = keys[not self._scan.is_reverse] if rest is None else self._start_key(rest)
+        end = self._end_key(keys) if rest is None else self._start_key(rest)
         self._results[self._start_key(keys)] = end, result
         if rest is None:
             return

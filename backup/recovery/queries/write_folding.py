@@ -208,6 +208,7 @@ class FoldingGrouper(WriteGrouper):
             self._addresses += 1
 
     def _fold(self, shape: _Shape) -> FoldedGroup:
+        """Replaces the groups of a shape with one folded group."""
         assert shape.groups is not None
         groups = sorted(shape.groups.values(), key=attrgetter("last_index"))
         first = min(groups, key=attrgetter("first_index"))

@@ -187,4 +187,4 @@ def _all_spans(history: History) -> list[HistorySpan]:
 def _summary(matchers: Sequence[RowMatcher], row: bytes) -> bytes:
     """A digest, with one more byte if the row is somebody else's."""
     is_of_other = any(Ownership.OTHER in matcher.ownership(row) for matcher in matchers)
-    return blake2b(row, digest_size=DIGEST_BYTES).digest() + b"!" * is_of_other
+    return blake2b(row, digest_size=DIGEST_BYTES).digest() + (b"!" if is_of_other else b"")

@@ -78,7 +78,8 @@ def in_parent_server() -> Remainder:
 def warnings_of_other_clusters(others: Iterable[OtherCluster], has_keys: bool = True) -> Iterator[str]:
     for other in others:
         if not has_keys:
-            yield from [f"A restore from {other.url} still returns the rows that it has."] * bool(other.protection)
+            if other.protection:
+                yield f"A restore from {other.url} still returns the rows that it has."
         elif other.is_predecessor and not other.hides_rows:
             yield f"A restore from the earlier cluster {other.url} still returns the rows. {EXTENDING_ERASURES}"
         elif not other.hides_rows:

@@ -128,7 +128,8 @@ class SelectedRows:
             for name, key in some:
                 parts[-1].setdefault(name, []).append(key)
             parts[-1] = self.without_moved(parts[-1])
-            parts += [{}] * (len(some) == ENTRY_KEYS)
+            if len(some) == ENTRY_KEYS:
+                parts.append({})
             self._server.fibers.maybe_yield()
         name = min(parts[-1] or self._groups, key=set(self._uncovered).__contains__)
         parts[-1].setdefault(name, []).extend(key for one in self._conditions for key in one.stand_in_keys())

@@ -27,7 +27,7 @@ def with_omissions(job: UndoJob, resolving: Set[str], selection: FieldSelection)
 
 def _omissions(job: UndoJob, selection: FieldSelection) -> Iterator[str]:
     for table, rows in job.left_out.items():
-        undrop = shlex.join(["rewinddb", "undrop", *["--"] * table.startswith("-"), table])
+        undrop = shlex.join(["rewinddb", "undrop", *(["--"] if table.startswith("-") else []), table])
         yield (
             f"The undo skips {plural(rows, 'row', grouped=True)} of {table}, which was dropped or replaced by a table "
             f"with another primary key. `{undrop}` brings it back. Then repeat the undo."

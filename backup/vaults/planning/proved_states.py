@@ -76,8 +76,9 @@ class UnprovedState(ToolFailed):
 
     def __init__(self, verdicts: Sequence[Verdict], target: str, hint: str) -> None:
         lines = [_describe(verdict, target) for verdict in verdicts[:MAX_NAMED_TABLES]]
-        more = len(verdicts) - len(lines)
-        super().__init__(" ".join(["Nothing was written.", *lines, *[f"Nor are {more} more."] * bool(more)]), hint)
+        if more := len(verdicts) - len(lines):
+            lines.append(f"Nor are {more} more.")
+        super().__init__(" ".join(["Nothing was written.", *lines]), hint)
 
 
 def require_proved(

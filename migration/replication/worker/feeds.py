@@ -110,7 +110,7 @@ class SourceFeed:
             except Exception as error:  # if this thread died, the table would stay out of sync unnoticed
                 self._is_error_persistent |= isinstance(error, DocumentTooLarge | InvalidText | ReqlPermissionError)
                 is_ended = isinstance(error, ReqlError) and not isinstance(error, ReqlPermissionError)
-                reason = "The source ended the feed: " * is_ended + describe_error(error)
+                reason = ("The source ended the feed: " if is_ended else "") + describe_error(error)
             self.number = self.barrier = 0
             self._outbox.send(FeedClosed(self.table.id, number, reason))
             is_persistent, self._is_error_persistent = self._is_error_persistent, False
