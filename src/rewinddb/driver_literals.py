@@ -78,6 +78,8 @@ def expr(val: Any, nesting_depth: int = NESTING_DEPTH) -> Any:
         return Object(to_wire(val, nesting_depth))
     if kind is list or kind is tuple:
         return Array(to_wire(val, nesting_depth))
+    if kind is set or kind is frozenset:  # in a fixed order, so that another process can repeat the query under its key
+        return Array(to_wire(sorted(val, key=repr), nesting_depth))
     if kind is bytearray or kind is memoryview:
         return ast.Binary(bytes(val))
     if kind is date or isinstance(val, Enum) or any(hasattr(kind, mark) for mark in _MODEL_MARKS):

@@ -22,14 +22,32 @@ _init_handshake: Final = HandshakeV1_0.__init__
 _init_time_zone: Final = ast.RqlTzinfo.__init__
 
 
+def _is_from_variable(term: Any) -> bool:
+    """Whether it is a function's argument or is computed from one, such as `row["done"]`, and so may be a condition."""
+    source = term
+    while source._args and not isinstance(source, ast.Var):
+        source = source._args[0]
+    return isinstance(source, ast.Var) or (isinstance(source, ast.ImplicitVar) and source is not term)
+
+
 def _refuse_truth_of_condition(term: Any) -> bool:
     """Python would reduce `a == 1 and b == 2` to its second half. Other terms stay true, as in `query or default`."""
-    if isinstance(term, _CONDITIONS):
+    if isinstance(term, _CONDITIONS) or _is_from_variable(term):
         raise ReqlDriverCompileError(
             "A ReQL condition has no truth value, so `if`, `and`, `or`, `not`, `in` and `a < b < c` cannot be applied "
             "to it. Use &, |, ~ and r.branch, as in `(a == 1) & (b == 2)`."
         )
     return True
+
+
+def _get_item_or_slice(self: Any, index: Any) -> Any:
+    """Does what the driver does, without testing the truth of a slice's bounds if they are terms."""
+    if type(index) is not slice:
+        return ast.Bracket(self, index, bracket_operator=True)
+    start, stop = (bound if isinstance(bound, ast.RqlQuery) else bound or 0 for bound in (index.start, index.stop))
+    if isinstance(stop, ast.RqlQuery) or stop:
+        return ast.Slice(self, start, stop, bracket_operator=True)
+    return ast.Slice(self, start, -1, right_bound="closed", bracket_operator=True)
 
 
 def _init_with_any_password(
@@ -56,6 +74,7 @@ def _replace_inherited_lock() -> None:
 ReqlError.outcome = None  # a client sets it from the response
 ast.RqlQuery.__class_getitem__ = classmethod(GenericAlias)  # the stubs make it generic
 ast.RqlQuery.__bool__ = _refuse_truth_of_condition
+ast.RqlQuery.__getitem__ = _get_item_or_slice
 ast.RqlTzinfo.__init__ = _init_with_signed_minutes
 HandshakeV1_0.__init__ = _init_with_any_password
 net.ssl = CURRENT_SSL

@@ -74,6 +74,8 @@ def test_row_inside_a_literal_makes_it_a_function():
     "use",
     [
         lambda row: row["a"] == 1 and row["b"] == 2,
+        lambda row: row["done"] and row["b"] == 2,
+        lambda row: not row["done"].default(0),
         lambda row: 1 < row["a"] < 3,
         lambda row: row["a"] in (1, 2),
         lambda row: not row.has_fields("a"),
@@ -83,6 +85,10 @@ def test_row_inside_a_literal_makes_it_a_function():
 def test_condition_has_no_truth_value(use):
     with pytest.raises(errors.ReqlDriverCompileError, match="no truth value"):
         r.table("t").filter(use)
+
+
+def test_set_is_sent_in_a_fixed_order():
+    assert str(r.expr({"s": set("gfedcba")})) == str(r.expr({"s": list("abcdefg")}))
 
 
 def test_other_terms_stay_true():

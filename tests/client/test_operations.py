@@ -99,6 +99,17 @@ def test_all_attempts_of_a_write_are_the_same(shell):
     assert len(set(shell.keys)) == 2
 
 
+def test_outcome_under_an_own_key_is_unknown_until_a_server_has_answered(shell):
+    no_leader = failure(written=False, retryable=True)
+    with pytest.raises(OutcomeUnknownError, match="deadline of 30 seconds"):
+        shell.run(WRITE, *[no_leader] * 100, idempotency_key="used by an earlier call")
+
+
+def test_stored_row_is_not_taken_for_a_failed_write(shell):
+    row = {"id": 1, "errors": 3, "first_error": "of an import", "inserted": 0}
+    assert shell.run(WRITE["changes"][0]["new_val"], {"t": 1, "r": [row]}) == row
+
+
 def test_unknown_outcome_has_a_key_that_keeps_its_expiry(shell):
     with pytest.raises(OutcomeUnknownError, match="deadline of 30 seconds") as caught:
         shell.run(WRITE, *[LOST] * 100)

@@ -141,6 +141,8 @@ class Operation:
         if isinstance(interruption, Expiry):
             cause = f"The last failure was: {self._last_failure}" if self._last_failure else interruption
             error = DeadlineError(f"The deadline of {self._request.deadline_s:g} seconds has passed. {cause}")
+            if self._key is not None and self._key.is_given:  # an earlier call may have written under it
+                raise self._outcome_unknown(error.message) from None
             raise self._unless_in_doubt(error) from None
 
         self.session.leave(self.generation)
@@ -200,7 +202,9 @@ class Operation:
             key.is_in_doubt |= outcome["written"] is not False
             raise Interruption(error.message)
         if outcome["written"] is None or code == "key_expired":
-            raise self._outcome_unknown(error.message) from error
+            unknown_outcome = self._outcome_unknown(error.message)
+            unknown_outcome.outcome = error.outcome
+            raise unknown_outcome from error
         # An earlier attempt may still be on its way, so a failure of this one does not show that nothing is written.
         raise error if outcome["written"] else self._unless_in_doubt(error)
 
@@ -283,7 +287,8 @@ class Scan(Operation):
         rows = response["r"][0] if response["t"] == _ATOM else response["r"]
         self._raise_write_errors(rows, body)
         if type(rows) is not list:
-            raise errors.ReqlDriverError("The result is not a sequence, so it cannot be streamed. Use `run`.")
+            advice = "The query has run, so do not repeat it." if self._request.writes else "Use `run`."
+            raise errors.ReqlDriverError(f"The result is not a sequence, so it cannot be streamed. {advice}")
         self.queue += rows
         self.has_begun = True
         self._has_rows |= bool(rows) or self.is_feed
@@ -312,7 +317,7 @@ def _guess_outcome(error: Any) -> dict[str, Any]:
 def _failed_writes(result: Any) -> Iterator[dict[str, Any]]:
     """Finds the results of writes with errors, also in that of a query such as `r.expr([insert, update])`."""
     if type(result) is dict and "errors" in result and ("inserted" in result or "deleted" in result):
-        if result["errors"] and isinstance(result.get("first_error"), str):
+        if result["errors"] and isinstance(result.get("first_error"), str) and "id" not in result:  # not a stored row
             yield result
     elif type(result) in (dict, list):
         for part in result.values() if type(result) is dict else result:

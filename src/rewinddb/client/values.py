@@ -48,7 +48,9 @@ def encode_datum(value: Any) -> Any:
 
 def _to_builtins(value: Any, encode_other: Callable[[Any], Any]) -> Any:
     try:
-        return msgspec.to_builtins(value, builtin_types=_REQL_TYPES, str_keys=True, enc_hook=encode_other)
+        return msgspec.to_builtins(
+            value, builtin_types=_REQL_TYPES, str_keys=True, enc_hook=encode_other, order="deterministic"
+        )
     except TypeError as error:
         raise ReqlDriverCompileError(f"A value of type {type(value).__name__} cannot be stored: {error}") from None
 
