@@ -51,7 +51,7 @@ class State(IntEnum):
     ARRAY = 2
     SEQUENCE = 3
     FAILED = 4  # by its own fault, after it had written; `body` is the error
-    STARTED = 5  # `body` is the query ID
+    STARTED = 5
     TOO_LARGE = 6
     ERASED = 7
 
@@ -63,6 +63,7 @@ class Receipt(msgspec.Struct, array_like=True, omit_defaults=True, frozen=True, 
         digest: Tells the query from another one under the same key.
         table_ids: The tables whose values `body` may show. None stands for all.
         erasures: Their `erasure_count` when the query began.
+        query_id: Only if it has STARTED or FAILED.
     """
 
     digest: bytes
@@ -70,6 +71,7 @@ class Receipt(msgspec.Struct, array_like=True, omit_defaults=True, frozen=True, 
     body: bytes = b""
     table_ids: tuple[int, ...] | None = ()
     erasures: int = 0
+    query_id: str | None = None
 
     def without_result(self) -> Receipt:
         return Receipt(self.digest, State.ERASED)

@@ -85,14 +85,14 @@ class Claim(Protocol):
     Attributes:
         digest: For its receipt.
         known_erasures: The IDs of those before it began.
-        is_logged: It has proposed an entry.
-        record: Not None once it is finished.
+        query_id: None until it has proposed an entry.
+        receipt: Not None once it is finished.
     """
 
     digest: bytes
     known_erasures: frozenset[str]
-    is_logged: bool
-    record: bytes | None
+    query_id: str | None
+    receipt: Receipt | None
 
     def finish(self, receipt: Receipt) -> None:
         """Makes the query's next entry carry this receipt. It must write nothing after that."""

@@ -56,4 +56,4 @@ def after_writes(failure: Exception, query_id: str | None = None, *, are_committ
         problem = "Leadership was lost during the query." if isinstance(failure, NotLeader) else error.message
         message = f"{problem}  The query has already written, and may be partly applied."
         error = ReqlOpIndeterminateError(message, error.path).caused_by(error.cause)
-    return error.with_outcome(written=written, query_id=query_id)
+    return error.with_outcome(written=written, query_id=query_id or error.query_id)

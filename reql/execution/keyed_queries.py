@@ -21,7 +21,6 @@ from rewinddb.model.errors import (
     decode_reql_error,
     encode_reql_error,
 )
-from rewinddb.model.formatting import format_size
 from rewinddb.model.receipts import MAX_RESULT_BYTES, Receipt, State, erasure_count, has_erasure_since
 from rewinddb.reql.context.data import Claim
 from rewinddb.reql.context.env import Env
@@ -41,21 +40,23 @@ _is_only_counters: Final = re.compile(
 def response_of_repeat(receipt: Receipt, digest: bytes, *, is_profiled: bool) -> Response:
     """Returns the response of the first run, or raises ReqlError with what became of it."""
     if receipt.digest != digest:
-        message = "The idempotency key was already used for another query.  Use a new key for each write."
+        message = "The idempotency key was already used for another query.  A repeat must be the very same query."
         raise ReqlQueryLogicError(message, ()).with_outcome(written=False, code=ErrorCode.KEY_REUSED)
     match receipt.state:
         case State.FAILED:
-            raise decode_reql_error(*msgspec.msgpack.decode(receipt.body)).with_outcome(written=True)
+            error = decode_reql_error(*msgspec.msgpack.decode(receipt.body))
+            raise error.with_outcome(written=True, query_id=receipt.query_id)
         case State.STARTED:
-            query_id = receipt.body.decode()
+            query_id = receipt.query_id
             message = (
                 "The first run of this query was cut off, and may be partly applied.  It is not run again under this "
-                f"idempotency key.  Its query ID is {query_id}; `rewinddb undo {query_id}` reverts what it wrote."
+                f"idempotency key.  Its query ID is {query_id}.  "
+                f"If it wrote rows, `rewinddb undo {query_id}` reverts them."
             )
             error = ReqlOpIndeterminateError(message, ()).caused_by(Cause.QUERY)
             raise error.with_outcome(written=True, code=ErrorCode.PARTLY_APPLIED, query_id=query_id)
         case State.TOO_LARGE:
-            raise _result_not_kept(f"it was a cursor, or larger than {format_size(MAX_RESULT_BYTES)}")
+            raise _result_not_kept(f"it had several batches, or was larger than {MAX_RESULT_BYTES >> 10} KiB")
         case State.ERASED:
             raise _result_not_kept("rows of its tables were erased since")
     profile = b"[]" if is_profiled else None  # drivers return the value in another form if there is a profile
@@ -81,10 +82,11 @@ def respond_with_receipt(
         _log_receipt(env, claim, receipt, may_defer=accepts_deferred and response.cursor is None)
         return response
     except ReqlError as error:
-        if error.cause is Cause.QUERY and not env.is_atomic and claim.record is None:
+        if error.cause is Cause.QUERY and not env.is_atomic and claim.receipt is None:
             error.format_message(env.pace)
             receipt = receipt_of(State.FAILED, [msgspec.msgpack.encode(encode_reql_error(error))])
             _log_receipt(env, claim, receipt, may_defer=False)
+            error.query_id = claim.query_id
         raise
     finally:
         if isinstance(env.fibers, HeldWrite):
@@ -93,7 +95,7 @@ def respond_with_receipt(
 
 def _log_receipt(env: Env, claim: Claim, receipt: Receipt, *, may_defer: bool) -> None:
     held = env.fibers if isinstance(env.fibers, HeldWrite) else None
-    if held is None and not claim.is_logged and not env.is_atomic:
+    if held is None and claim.query_id is None and not env.is_atomic:
         return  # it wrote nothing, so it may run again
     claim.finish(receipt)
     if env.is_atomic:  # its one entry follows

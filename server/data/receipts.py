@@ -11,7 +11,9 @@ A claim ends with its Raft term, since another leader may answer a repeat meanwh
 
 from collections.abc import Callable, Sequence
 from math import ceil
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
+
+from msgspec.structs import replace
 
 from rewinddb.model.erasure import erasure_ids
 from rewinddb.model.errors import Cause, ErrorCode, ReqlOpIndeterminateError, ReqlQueryLogicError
@@ -35,6 +37,8 @@ from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.server.data.leadership import Leader, Leadership, not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, ReplicatedLog
 
+_NAME_THEIR_QUERY: Final = (State.STARTED, State.FAILED)
+
 
 class KeyLeader(Leader, Protocol):
     def propose_receipts(self, changes: list[ReceiptChange] | None = None) -> Subscribe: ...
@@ -46,12 +50,13 @@ class KeyClaim:
     Attributes:
         leadership: The term in which it found its key unused. None on a server that does not lead.
         expired_slot: That of an earlier receipt under the key, which has expired but is still stored.
-        record: The encoded receipt, once the query knows its result. Its next entry is then its last.
+        query_id: None until it has proposed an entry.
+        receipt: Set once the query knows its result. Its next entry is then its last.
         entries: The number of its entries that are not applied yet, including a batch that is still open.
     """
 
     __slots__ = (
-        "digest", "entries", "expired_slot", "is_logged", "is_over", "known_erasures", "leadership", "record",
+        "digest", "entries", "expired_slot", "is_over", "known_erasures", "leadership", "query_id", "receipt",
         "slot", "waiters",
     )  # fmt: skip
 
@@ -68,8 +73,9 @@ class KeyClaim:
         self.digest = digest
         self.known_erasures = known_erasures
         self.expired_slot = expired_slot
-        self.record: bytes | None = None
-        self.is_logged = self.is_over = False
+        self.query_id: str | None = None
+        self.receipt: Receipt | None = None
+        self.is_over = False
         self.entries = 0
         self.waiters: tuple[DoneCallback, ...] = ()
 
@@ -77,7 +83,7 @@ class KeyClaim:
         self.waiters += (wake,)
 
     def finish(self, receipt: Receipt) -> None:
-        self.record = encode_receipt(receipt)
+        self.receipt = receipt
 
 
 class Receipts:
@@ -173,14 +179,21 @@ def receipt_changes(claims: Sequence[tuple[KeyClaim, int]], log_index: int) -> l
     """Returns what an entry must carry for claims, each of which comes with the position of its first effect there."""
     changes: list[ReceiptChange] = []
     for claim, position in claims:
-        if claim.expired_slot is not None and not claim.is_logged:
+        receipt = claim.receipt
+        if claim.query_id is None and claim.expired_slot is not None:
             changes.append((claim.expired_slot, None))
-        if claim.record is not None:
-            changes.append((claim.slot, claim.record))
-        elif not claim.is_logged:
-            started = Receipt(claim.digest, State.STARTED, str(QueryId(log_index, position)).encode())
-            changes.append((claim.slot, encode_receipt(started)))
+        if claim.query_id is None and receipt is None:
+            receipt = Receipt(claim.digest, State.STARTED)
+        if receipt is not None:
+            if receipt.state in _NAME_THEIR_QUERY:
+                receipt = replace(receipt, query_id=claim.query_id or str(QueryId(log_index, position)))
+            changes.append((claim.slot, encode_receipt(receipt)))
     return changes
+
+
+def entry_proposed(claims: Sequence[tuple[KeyClaim, int]], log_index: int) -> None:
+    for claim, position in claims:
+        claim.query_id = claim.query_id or str(QueryId(log_index, position))
 
 
 def entry_ended(claims: Sequence[tuple[KeyClaim, int]]) -> None:

@@ -40,7 +40,7 @@ from rewinddb.server.data.destructive_queries import DestructiveQueries
 from rewinddb.server.data.expiry_check import ExpiryTimes
 from rewinddb.server.data.leadership import NOTHING_PROPOSED, Leadership, not_leader_error
 from rewinddb.server.data.ports import FiberWaiter, LiveRows, ReplicatedLog, RetainedEntries, SnapshotRows
-from rewinddb.server.data.receipts import KeyClaim, Receipts, entry_ended, receipt_changes, term_ended
+from rewinddb.server.data.receipts import KeyClaim, Receipts, entry_ended, entry_proposed, receipt_changes, term_ended
 from rewinddb.server.data.schemas import Schemas
 from rewinddb.server.data.transactions import Transactions, attempt_seconds
 from rewinddb.server.data.unique import UniqueIndexes
@@ -457,8 +457,7 @@ class Replica:
         log_index = position[0]
         if claims:
             leadership.claimed_entries.append((log_index, claims))
-            for claim, _ in claims:
-                claim.is_logged = True
+            entry_proposed(claims, log_index)
         self._pending.stage(log_index, effects)
         if are_rows and self._on_proposed is not None:  # catalog effects hold documents that others could mutate
             self._on_proposed(log_index, payload, (time_ms, effects if unpacked is None else unpacked))

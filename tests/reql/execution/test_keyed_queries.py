@@ -103,6 +103,12 @@ def test_error_after_a_write_is_the_result(server):
     assert server.run(T.get(0)["n"]) == 1
 
 
+def test_error_after_the_last_write_names_the_query(server):
+    query = ADD.do(lambda result: r.branch(result["replaced"], r.error("too late"), 0))
+    errors = [error_of(server, query, idempotency_key="k") for _ in range(2)]
+    assert [(one.written, one.query_id) for one in errors] == [(True, str(server.log.last_index))] * 2
+
+
 def test_aborted_atomic_query_leaves_no_key(server):
     assert error_of(server, r.expr([ADD, r.error("no")]), idempotency_key="k", atomic=True).written is False
     assert server.log.payloads == []
