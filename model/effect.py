@@ -123,6 +123,9 @@ def decode_stored(payload: bytes) -> Batch:
         is_put = len(effect) > 3 and effect[0] == PUT_ROW  # the common case, checked inline
         if is_put and effect[1].__class__ is int and effect[2].__class__ is effect[3].__class__ is bytes:
             continue
+        is_delete = len(effect) > 2 and effect[0].__class__ is int and effect[0] == DELETE_ROW
+        if is_delete and effect[1].__class__ is int and effect[2].__class__ is bytes:
+            continue
         _check_effect(effect, version)
     return Batch(decoded.time_ms, effects)
 

@@ -6,6 +6,7 @@ checked against a limit before decompression.
 
 from typing import Final
 
+import msgpack
 import msgspec
 import zstandard
 
@@ -13,6 +14,7 @@ from rewinddb.model.errors import Corrupt
 from rewinddb.model.undecodable import UNDECODABLE
 
 MAX_UNPACKED_BYTES: Final = 256 << 20  # a single row may be as large as a query (128 MB)
+KEYS_READ_BYTES: Final = 64 << 10
 PACK_LEVEL: Final = 1  # zstd level, for rows that will be unpacked soon
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
@@ -26,6 +28,17 @@ def pack_rows(keys: list[bytes], rows: list[bytes]) -> bytes:
 def unpack_rows(packed: bytes) -> tuple[list[bytes], list[bytes]]:
     """Returns (keys, rows) of equal length. Raises Corrupt."""
     return decode_rows(decompress_rows(packed))
+
+
+def unpack_keys(packed: bytes) -> list[bytes]:
+    """Decompresses only the start of the frame, which has the keys. The rows are not checked. Raises Corrupt."""
+    frame = zstandard.ZstdDecompressor().stream_reader(packed)
+    items = msgpack.Unpacker(frame, read_size=KEYS_READ_BYTES, max_buffer_size=MAX_UNPACKED_BYTES)
+    try:
+        items.read_array_header()
+        return msgspec.convert(items.unpack(), list[bytes], builtin_types=[bytes])
+    except (zstandard.ZstdError, msgpack.UnpackException, ValueError, *UNDECODABLE) as error:
+        raise Corrupt(f"{len(packed)} bytes are not valid packed rows: {error!r}") from error
 
 
 def encode_rows(keys: list[bytes], rows: list[bytes]) -> bytes:

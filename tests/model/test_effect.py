@@ -19,7 +19,7 @@ from rewinddb.model.effect import (
     time_of,
 )
 from rewinddb.model.errors import Corrupt
-from rewinddb.model.packed_rows import MAX_UNPACKED_BYTES, pack_rows, unpack_rows
+from rewinddb.model.packed_rows import MAX_UNPACKED_BYTES, pack_rows, unpack_keys, unpack_rows
 
 KEYS, ROWS = [b"a", b"b"], [b'{"id":1}', b'{"id":2}']
 
@@ -45,8 +45,8 @@ def test_only_entries_of_packed_rows_have_the_new_format() -> None:
     assert msgspec.msgpack.decode(encode([], 5))[0] == 1
     assert is_packed(encode([(PUT_ROWS, 7, b"")], 5))
     assert not any(is_packed(encode(effects, 5)) for effects in ([], [(PUT_ROW, 7, b"a", b"{}")]))
-    with pytest.raises(Corrupt, match="batch format 3"):
-        decode(msgspec.msgpack.encode((3, 5, [])))
+    with pytest.raises(Corrupt, match="batch format 4"):
+        decode(msgspec.msgpack.encode((4, 5, [])))
 
 
 @pytest.mark.parametrize(
@@ -94,3 +94,12 @@ def test_entry_with_a_document_before_or_after_its_rows_is_not_skipped_as_rows(c
     rows, document = [(DELETE_ROW, 1, b"k")] * count, put_effect("jobs", "j", {})
     entries = (rows, [(PUT_ROWS, 1, pack_rows(KEYS, ROWS))], [*rows, document], [document, *rows], [])
     assert [has_row_effects(encode(effects, 0)) for effects in entries] == [True, True, False, False, False]
+
+
+def test_keys_are_unpacked_without_the_rows() -> None:
+    keys, rows = [b"%06d" % number for number in range(20_000)], [b"%0200d" % number**9 for number in range(20_000)]
+    whole = pack_rows(keys, rows)
+    assert unpack_keys(whole) == unpack_keys(whole[: len(whole) // 2]) == keys
+    for invalid in (b"", b"no frame", whole[:100], packed(5), packed([["text"], []]), packed([{}, []])):
+        with pytest.raises(Corrupt):
+            unpack_keys(invalid)

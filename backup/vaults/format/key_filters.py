@@ -23,11 +23,12 @@ from msgspec.structs import replace
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import ArchivedSegment, SliceName
 from rewinddb.backup.vaults.format.query_summaries import QueryRecorder, QuerySummary
-from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode, packed_contents
+from rewinddb.model.effect import DELETE_ROW, PUT_ROW, PUT_ROWS, Effect, decode_stored, encode
 from rewinddb.model.effect_types import RawEffect, RowEffect
 from rewinddb.model.errors import Corrupt
 from rewinddb.model.key_hashes import key_hash
 from rewinddb.model.origin import TAGS_ITEM, defines_for_later_entries, is_catalog_mark
+from rewinddb.model.packed_rows import unpack_keys
 from rewinddb.model.undecodable import UNDECODABLE
 
 FILTERS: Final = "filters"
@@ -143,7 +144,7 @@ class _Builder:
                 self.tables[table_id] = log_index
                 seed = seeds.get(table_id) or seeds.setdefault(table_id, key_hash(table_id, b""))
             if kind == PUT_ROWS:
-                hashes.extend(map(crc32, packed_contents(effect)[0], repeat(seed)))
+                hashes.extend(map(crc32, unpack_keys(effect[2]), repeat(seed)))
                 continue
             at = 4 if kind == PUT_ROW else 3
             if len(effect) > at:
