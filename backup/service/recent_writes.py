@@ -34,6 +34,11 @@ class RecentEntries:
                 maybe_yield()
         yield self._taken([entry for entry in log.unapplied_entries() if entry[0] > self._log_index])
 
+    def skip(self, log_index: int) -> None:
+        """Passes over an entry whose contents the job knows, unless earlier ones are still unread."""
+        if log_index == self._log_index + 1:
+            self._log_index = log_index
+
     def _taken(self, entries: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
         self._log_index = entries[-1][0] if entries else self._log_index
         return entries

@@ -55,6 +55,11 @@ class RowBatch(ABC):
         self.size = 0
         self.new = 0
 
+    @property
+    def has_checks(self) -> bool:
+        """Whether `put` can refuse a row."""
+        return self._check is not None
+
     def put(self, key: bytes, old: bytes | None, new: bytes | None) -> None:
         """Replaces the newest version of a row. None means no row. Adds nothing if it raises ConstraintViolation."""
         if self._check is not None and (violation := self._check.claim(key, old, new)) is not None:

@@ -3,7 +3,7 @@
     undo_targets         which writes are targeted, and which rows they touch
     table_replacements   which tables replaced theirs in restores
     selected_writes      which of those rows meet the conditions, if there are any; the targets are then found again
-    row_versions         these rows before the targeted writes, and all writes since
+    sweeps, row_versions these rows before the targeted writes, and all writes since
     here                 the histories, in key order
 
 Memory is bounded whatever the queries wrote: only the current batch of rows is not on disk.
@@ -11,11 +11,11 @@ Memory is bounded whatever the queries wrote: only the current batch of rows is 
 
 import dataclasses
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from heapq import merge
 from itertools import chain, groupby
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
 from typing import Final
 
@@ -34,9 +34,10 @@ from rewinddb.backup.recovery.reading.history import History
 from rewinddb.backup.recovery.reading.history_source import HistoryRequest
 from rewinddb.backup.recovery.reading.log_entries import rejecting_malformed_effects
 from rewinddb.backup.recovery.reading.restore_plan import reporting_damaged_images
-from rewinddb.backup.recovery.reading.row_versions import RowVersions, VersionReader
+from rewinddb.backup.recovery.reading.row_versions import RowVersions, TableFamily
 from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, InPlaceRestore, Write, write_position
 from rewinddb.backup.recovery.reading.sources import HistorySpan
+from rewinddb.backup.recovery.reading.sweeps import SoleWrites, SweepReader
 from rewinddb.backup.recovery.restore.chunk_transfer import ChunkReady, ChunksTaken, send_chunks
 from rewinddb.backup.recovery.restore.row_chunks import RowChunk, pack_chunks
 from rewinddb.backup.vaults.format.entries import LogEntry
@@ -45,7 +46,8 @@ from rewinddb.model import datum as d
 from rewinddb.model.effect import decode_stored, row_changes
 from rewinddb.model.formatting import format_time
 from rewinddb.model.repair_selection import ResolvedSelection, SelectedTable
-from rewinddb.model.row_conditions import RowMatcher, SimilarValue, UnmatchedValue
+from rewinddb.model.row_conditions import Owners, Ownership, RowMatcher, SimilarValue, UnmatchedValue
+from rewinddb.model.sole_runs import SoleRun
 from rewinddb.model.undo_rules import ALL_WRITES, HistoryBuilder, Reverted, RowHistory, WriteSelection
 from rewinddb.server.jobs.pipe import WorkerPipe
 
@@ -53,6 +55,9 @@ CHUNK_ROWS: Final = 500
 CHUNK_BYTES: Final = 1 << 20
 UNDOS: Final = "undos"
 REVERTED: Final = "reverted"
+
+RevertedItems = tuple[int, int, tuple[str, ...], bool]
+"""A `Reverted`, or a plain tuple of its fields, which is built much faster."""
 
 
 class ReadRowHistories(
@@ -129,17 +134,27 @@ def read_row_histories(request: ReadRowHistories, pipe: WorkerPipe[TargetsFound 
     rewrites = {
         at: [one for one in targets.replacements.rewrites if one.table_id in families[at].table_ids] for at in families
     }
-    remaining = (row for row in rows if request.done is None or row[:2] > request.done)
-    marked = (
-        row._replace(writes=_with_rewrites(row, rewrites[row.family])) if rewrites[row.family] else row
-        for row in remaining
-    )
-    histories = (
-        (row, _history(row, targets.units, request.selection, matchers.get(row.family), selected.last_index))
-        for row in marked
-    )
+    # The server writes a sole run on the evidence of the log alone, so no restore may have a part in it.
+    undisturbed = _undisturbed_tables(request, targets)
+
+    def encoded(row: RowVersions) -> Iterator[_EncodedRow]:
+        if request.done is not None and row[:2] <= request.done:
+            return
+        row = row._replace(writes=_with_rewrites(row, rewrites[row.family])) if rewrites[row.family] else row
+        history = _history(row, targets.units, request.selection, matchers.get(row.family), selected.last_index)
+        if history is not None and history.is_affected:
+            sole = SoleRun.of(history) if row.family in undisturbed else None
+            yield row.family, row.key, _ENCODER.encode(sole or history)
+
+    def encoded_part(part: RowVersions | SoleWrites) -> Iterable[_EncodedRow]:
+        if isinstance(part, RowVersions):
+            return encoded(part)
+        if request.selection.value is not None:
+            return chain.from_iterable(map(encoded, part.versions()))
+        return _sole_runs(part, request.done, matchers.get(part.family))
+
     with rejecting_malformed_effects(), reporting_damaged_images():
-        send_chunks(pipe, request.scratch, _chunks(histories))
+        send_chunks(pipe, request.scratch, _chunks(chain.from_iterable(map(encoded_part, rows.parts()))))
 
 
 def _as_phase(progress: Progress, name: str, phase: str, done: int, total: int) -> None:
@@ -152,16 +167,23 @@ def _first_index(targets: UndoTargets) -> int:
     return next(iter(targets.positions)) // ENTRY_ROWS
 
 
+def _undisturbed_tables(request: ReadRowHistories, targets: UndoTargets) -> set[int]:
+    return targets.replacements.undisturbed(targets.tables, request.successors, _first_index(targets))
+
+
 def _target_rows(
     request: ReadRowHistories, targets: UndoTargets, spans: list[HistorySpan], progress: Progress
-) -> VersionReader:
-    first = _first_index(targets)
-    return VersionReader(
-        _span_from(first, spans),
-        targets.replacements.families(targets.tables, request.successors),
-        first,
-        targets.touched,
-        is_target=_among(iter(targets.positions)),
+) -> SweepReader:
+    first, undisturbed = _first_index(targets), _undisturbed_tables(request, targets)
+    sweeps = {table_id: sweep for table_id, sweep in targets.sweep_finder.sweeps.items() if table_id in undisturbed}
+    families = targets.replacements.families(targets.tables, request.successors)
+    return SweepReader(
+        span=_span_from(first, spans),
+        tables=families | {table_id: TableFamily.of(table_id) for table_id in sweeps},
+        first_index=first,
+        keys=targets.touched,
+        sweeps=sweeps,
+        positions=targets.positions,
         notes=_revert_records,
         scratch=request.scratch,
         progress=progress,
@@ -210,10 +232,16 @@ def _condition_names(table: WrittenTable, request: ReadRowHistories) -> tuple[st
 
 def decode_history(row: bytes) -> RowHistory:
     """Decodes a row that `read_row_histories` sent."""
-    return _DECODER.decode(row)
+    run = decode_sole_run(row)
+    return _DECODER.decode(row) if run is None else run.history()
 
 
-def encode_reverted(by_row: Iterable[Iterable[Reverted]]) -> str:
+def decode_sole_run(row: bytes) -> SoleRun | None:
+    """Decodes a row that was sent in the short form, or else returns None."""
+    return _SOLE_RUN_DECODER.decode(row) if row[0] == _SOLE_RUN_START else None
+
+
+def encode_reverted(by_row: Iterable[Iterable[RevertedItems]]) -> str:
     """Encodes the field REVERTED of an undo's document: what each row effect of the same entry reverted."""
     return d.dumps([[[first, last - first, *path] for first, last, path, _ in row] for row in by_row]).decode()
 
@@ -237,6 +265,9 @@ def _revert_records(entry: LogEntry) -> Iterator[Write]:
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
+_SOLE_RUN_DECODER: Final = msgspec.msgpack.Decoder(SoleRun)
+_SOLE_RUN_START: Final = _ENCODER.encode(SoleRun(0, 0, None, None))[0]  # it has the length of the array
+_EncodedRow = tuple[int, bytes, bytes]  # table ID, key, history
 
 
 def _spans_for_filter(history: History, undo_filter: UndoFilter) -> list[HistorySpan]:
@@ -266,19 +297,6 @@ def _span_from(first: int, spans: list[HistorySpan]) -> HistorySpan:
     if not all(span.is_contiguous for span in spans[len(earlier) :]):
         raise NotInLog("The log after the query has a gap, so later changes to its rows are unknown.")
     return dataclasses.replace(earlier[-1], last_index=spans[-1].last_index)
-
-
-def _among(positions: Iterator[int]) -> Callable[[Write], bool]:
-    """Returns a test of whether each of a series of writes has one of the ascending positions."""
-    following = 0
-
-    def is_target(write: Write) -> bool:
-        nonlocal following
-        while following < write.position:
-            following = next(positions, sys.maxsize)
-        return following == write.position
-
-    return is_target
 
 
 def _with_rewrites(row: RowVersions, rewrites: Sequence[InPlaceRestore]) -> Iterator[Write]:
@@ -324,8 +342,29 @@ def _history(
     return builder.history if is_needed else None
 
 
-def _chunks(histories: Iterator[tuple[RowVersions, RowHistory | None]]) -> Iterator[RowChunk]:
+def _sole_runs(part: SoleWrites, done: tuple[int, bytes] | None, matcher: RowMatcher | None) -> Iterator[_EncodedRow]:
+    """Encodes the histories of rows with one write, which `_history` would give the form of a `SoleRun`."""
+    table_id, encode = part.family, _ENCODER.encode
+    if done is not None and table_id < done[0]:
+        return
+    done_key = done[1] if done is not None and table_id == done[0] else b""
+    for write, before in zip(part.writes, part.before, strict=True):
+        if write.is_target and before != write.row and write.key > done_key:
+            run = SoleRun(write.position, write.position, before, write.row)
+            if matcher is None or (ownership := _ownership(matcher, run)) is Ownership.SELECTED:
+                yield table_id, write.key, encode(run)
+            elif ownership:
+                yield table_id, write.key, encode(replace(run.history(), ownership=ownership))
+
+
+def _ownership(matcher: RowMatcher, run: SoleRun) -> Ownership:
+    owners = Owners(matcher)
+    owners.add(run.before)
+    owners.add(run.after)
+    return owners.ownership
+
+
+def _chunks(rows: Iterable[_EncodedRow]) -> Iterator[RowChunk]:
     """Packs the histories of the affected rows into chunks that the server can process in one step."""
-    for table_id, of_table in groupby(histories, lambda one: one[0].family):
-        rows = ((row.key, _ENCODER.encode(one)) for row, one in of_table if one is not None and one.is_affected)
-        yield from pack_chunks(table_id, rows, CHUNK_BYTES, CHUNK_ROWS, compresses=False)
+    for table_id, of_table in groupby(rows, itemgetter(0)):
+        yield from pack_chunks(table_id, map(itemgetter(1, 2), of_table), CHUNK_BYTES, CHUNK_ROWS, compresses=False)

@@ -8,6 +8,7 @@ from typing import Final
 
 from rewinddb.backup.recovery.queries.undo_targets import SoleWrites, UndoTargets
 from rewinddb.backup.recovery.reading.row_writes import ENTRY_ROWS, write_position
+from rewinddb.backup.recovery.reading.sweeps import among, entries_outside
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import rows_of
 from rewinddb.model.effect import decode_stored
@@ -24,14 +25,16 @@ def find_sole_writes(
     rows = len(targets.positions if targets.touched.exact is None else targets.touched.exact)
     if len(targets.tables) != 1 or rows < MIN_ROWS:
         return None
-    [table_id], targeted, deletes = targets.tables, iter(targets.positions), 0
+    [table_id] = targets.tables
+    sweeps = [sweep for sweep in targets.sweep_finder.sweeps.values() if sweep.targeted == sweep.rows]
+    is_target, deletes = among(iter(targets.positions)), sum(sweep.deletes for sweep in sweeps)
     first_index = next(iter(targets.positions)) // ENTRY_ROWS
-    for log_index, _, _, payload in log.read(first_index, last_index, only=rows_of([table_id])):
+    for log_index, _, _, payload in entries_outside(log, sweeps, first_index, last_index, rows_of([table_id])):
         position = write_position(log_index, 0)
         for effect in map(named, decode_stored(payload).effects if payload else ()):
             if isinstance(effect, SingleRowEffect):
                 if effect.table_id == table_id and effect.key != HIDDEN_KEY:
-                    if position != next(targeted, None):
+                    if not is_target(position):
                         return None
                     deletes += isinstance(effect, DeleteRow)
                 position += 1

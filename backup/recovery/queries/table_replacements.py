@@ -1,6 +1,6 @@
 """Tracks which tables in the log are, for a user, the same table: a restore in place changes its table ID."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 
 from rewinddb.backup.recovery.reading.query_scan import ScannedEntry
@@ -65,6 +65,17 @@ class TableReplacements:
                 found[table_id] = TableFamily(family, tuple(restore for _, restore in of_family))
                 assigned |= family
         return found
+
+    def undisturbed(self, table_ids: Collection[int], successors: Mapping[str, int], first_index: int) -> set[int]:
+        """Returns those of the tables whose history from an entry on is only their own row writes."""
+        rewritten = {one.table_id for one in self.rewrites if one.log_index >= first_index}
+        return {
+            table_id
+            for table_id, family in self.families(table_ids, successors).items()
+            if family.table_ids.intersection(table_ids) == {table_id}
+            and rewritten.isdisjoint(family.table_ids)
+            and all(one.log_index < first_index for one in family.restores)
+        }
 
     def _add_rewrite(self, job: Mapping[str, Any], log_index: int, catalog: Catalog) -> None:
         if job.get("rewritten") and not job.get("dry_run") and not job.get("where"):

@@ -6,8 +6,10 @@ undo by user or address counts them.
 
 import sys
 from collections import Counter
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Collection, Hashable, Sequence
 from dataclasses import dataclass, field
+from itertools import compress
+from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -32,6 +34,7 @@ from rewinddb.backup.recovery.reading.row_writes import TouchedKeys, write_posit
 from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledNumbers
 from rewinddb.backup.recovery.reading.summary_reader import SummaryReader
+from rewinddb.backup.recovery.reading.sweeps import SweepFinder
 from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
@@ -39,7 +42,7 @@ from rewinddb.backup.vaults.planning.recovery_target import table_name
 from rewinddb.model.catalog import Catalog, Table
 from rewinddb.model.catalog_changes import DATABASE, INDEX, TABLE, WRITE_HOOK, CatalogChange
 from rewinddb.model.clock_steps import SkewedRange
-from rewinddb.model.effect_types import PutRows, SingleRowEffect
+from rewinddb.model.effect_types import PutRows, RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import BadSetting, RewindError
 from rewinddb.model.formatting import format_time
@@ -71,6 +74,10 @@ MAX_ADDRESSES: Final = 10_000  # that are counted for a listed ID
 MAX_LISTED: Final = 20  # queries that are described one by one
 OF_DATA: Final = (DATABASE, TABLE, INDEX, WRITE_HOOK, SCHEMA)
 NO_WRITES: Final = UnselectedWrites(rows=0)
+
+_POSITION: Final = itemgetter(0)  # of a numbered row
+_TABLE_ID: Final = itemgetter(1)  # of a row effect; naming each effect would cost more than all else
+_KEY: Final = itemgetter(2)
 
 
 class NotInLog(RewindError):
@@ -249,6 +256,7 @@ class UndoTargets:
         self._expired_tables: set[int] = set()
         self._unknown_origin: Counter[str] = Counter()
         self.touched = TouchedKeys()
+        self.sweep_finder = SweepFinder(scratch)
         self.tables: dict[int, WrittenTable] = {}
         self.replacements = TableReplacements()
         self._summaries: dict[Hashable, TargetTotals] = {}
@@ -395,13 +403,9 @@ class UndoTargets:
         matches = [self._matching_ids(part, entry, catalog) for part in parts]
         if not any(matches):
             return False
-        position = write_position(entry.log_index, 0)
+        position, earlier = write_position(entry.log_index, 0), len(self.positions)
         for number, (part, names) in enumerate(zip(parts, matches, strict=True)):
-            rows = []
-            for effect in SingleRowEffect.among(part.effects):
-                if effect.key != HIDDEN_KEY:
-                    rows.append((position, effect))
-                position += 1
+            rows, position = _numbered_rows(part, position)
             if not names:
                 continue
             if self._filter.owner is not None:
@@ -432,28 +436,32 @@ class UndoTargets:
             if targeted and part.query.entry not in self._available and len(self._unreachable) < MAX_LISTED:
                 self._unreachable.add(part.query)
             if displayed(part.origin).user == EXPIRY_USER:
-                self._expired_tables.update(effect.table_id for effect in targeted.values())
+                self._expired_tables.update(map(_TABLE_ID, targeted.values()))
+        count = len(self.positions) - earlier
+        has_others = len(parts) > 1 and count < len(entry.effects)  # a high key of theirs would end the sweep
+        if count and not has_others and not any(part.is_atomic for part in parts):
+            self.sweep_finder.add(entry.log_index, entry.effects, count)
         return is_selected
 
     def _match_query(
         self,
         part: QueryEffects,
         names: Sequence[Hashable],
-        rows: list[tuple[int, SingleRowEffect]],
+        rows: list[tuple[int, RawEffect]],
         entry: ScannedEntry,
         catalog: Catalog,
-    ) -> tuple[int, dict[int, SingleRowEffect]]:
+    ) -> tuple[int, dict[int, RawEffect]]:
         """Returns the number of a query's writes that match apart from the conditions, and the targeted ones."""
-        matched, targeted, among = set[int](), dict[int, SingleRowEffect](), self._among
+        matched, targeted, among = set[int](), dict[int, RawEffect](), self._among
         for name in names:
             found = self._matching_rows(name, rows, entry.log_index, catalog)
             count = len(found)
-            matched.update(position for position, _ in found)
+            matched.update(map(_POSITION, found))
             if among is not None:
                 found = [row for row in found if row[0] in among.met]
             if found and part.is_atomic and self._filter.atomic_rows:
                 found = self._whole_unit(part.query, rows, count, catalog)
-                matched.update(position for position, _ in found)
+                matched.update(map(_POSITION, found))
             new = [position for position, _ in found if position not in targeted]  # IDs may overlap
             targeted.update(found)
             if reverted := new if among is None else [at for at in new if at in among.met and at not in among.moved]:
@@ -485,8 +493,8 @@ class UndoTargets:
         return is_within
 
     def _whole_unit(
-        self, query: QueryId, rows: list[tuple[int, SingleRowEffect]], selected: int, catalog: Catalog
-    ) -> list[tuple[int, SingleRowEffect]]:
+        self, query: QueryId, rows: list[tuple[int, RawEffect]], selected: int, catalog: Catalog
+    ) -> list[tuple[int, RawEffect]]:
         """Selects all writes of an atomic query. Raises BadSetting if the filter's tables or keys exclude some."""
         if selected < len(rows):
             if len(self._matching_rows(None, rows, query.entry, catalog)) < len(rows):
@@ -532,9 +540,8 @@ class UndoTargets:
         return (part.origin,) if attribution is Attribution.MATCH and displayed(part.origin).user else ()
 
     def _count_unknown(self, part: QueryEffects, log_index: int, catalog: Catalog) -> None:
-        rows = [(0, effect) for effect in SingleRowEffect.among(part.effects) if effect.key != HIDDEN_KEY]
-        for _, effect in self._matching_rows(None, rows, log_index, catalog):
-            table = catalog.tables.get(effect.table_id)
+        for _, effect in self._matching_rows(None, _numbered_rows(part, 0)[0], log_index, catalog):
+            table = catalog.tables.get(_TABLE_ID(effect))
             self._unknown_origin["" if table is None else table.uuid] += 1
 
     def _check_owner(self, part: QueryEffects) -> None:
@@ -545,21 +552,21 @@ class UndoTargets:
             raise NotInLog(f"The user of query {part.query} is unknown.", "Only `admin` may undo it.")
 
     def _matching_rows(
-        self, name: Hashable, rows: list[tuple[int, SingleRowEffect]], log_index: int, catalog: Catalog
-    ) -> list[tuple[int, SingleRowEffect]]:
+        self, name: Hashable, rows: list[tuple[int, RawEffect]], log_index: int, catalog: Catalog
+    ) -> list[tuple[int, RawEffect]]:
         """Filters a query's (position, effect) pairs by the limits of its ID and of the filter."""
         undo_filter = self._filter
         if isinstance(name, QueryId):
             if name.tables or name.key or name.entries:
-                rows = [row for row in rows if name.includes(log_index, row[1].table_id, row[1].key)]
+                rows = [row for row in rows if name.includes(log_index, _TABLE_ID(row[1]), _KEY(row[1]))]
             if rows:
                 self._with_rows.add(name)
         if undo_filter.keys:
-            rows = [row for row in rows if row[1].key in undo_filter.keys]
+            rows = [row for row in rows if _KEY(row[1]) in undo_filter.keys]
         if undo_filter.resumed is not None and self._resumed_ids is not None:
             is_within = log_index >= undo_filter.resumed.first_index
-            return [row for row in rows if is_within and row[1].table_id in self._resumed_ids]
-        return [row for row in rows if self._has_table(row[1].table_id, catalog)] if undo_filter.tables else rows
+            return [row for row in rows if is_within and _TABLE_ID(row[1]) in self._resumed_ids]
+        return [row for row in rows if self._has_table(_TABLE_ID(row[1]), catalog)] if undo_filter.tables else rows
 
     def _has_table(self, table_id: int, catalog: Catalog) -> bool:
         if table_id not in self._selected:
@@ -589,19 +596,17 @@ class UndoTargets:
         if len(summary.addresses) < MAX_ADDRESSES:
             summary.addresses.add(displayed(part.origin).address)
 
-    def _touch(self, rows: Iterable[SingleRowEffect], catalog: Catalog, query: QueryId) -> None:
-        for effect in rows:
-            self.touched.add(effect.key)
-            if self._filter.keys:
-                self._written_keys.add(effect.key)
-            if effect.table_id not in self.tables:
-                table = catalog.tables.get(effect.table_id)
+    def _touch(self, rows: Collection[RawEffect], catalog: Catalog, query: QueryId) -> None:
+        self.touched.update(keys := list(map(_KEY, rows)))
+        if self._filter.keys:
+            self._written_keys.update(keys)
+        for table_id in dict.fromkeys(map(_TABLE_ID, rows)):
+            if table_id not in self.tables:
+                table = catalog.tables.get(table_id)
                 if table is None:
                     raise NotInLog(f"The rows before query {query} are not in the available history.")
                 name = table_name(catalog, table)
-                self.tables[effect.table_id] = WrittenTable(
-                    table.uuid, table.database, name, table.primary_key, query.entry
-                )
+                self.tables[table_id] = WrittenTable(table.uuid, table.database, name, table.primary_key, query.entry)
 
     def _not_found(self, name: QueryId) -> NotInLog:
         if name in self._seen:
@@ -612,6 +617,14 @@ class UndoTargets:
         return NotInLog(
             f"Query {name} was not found in the log.", "`rewinddb writes` lists the queries that can be undone."
         )
+
+
+def _numbered_rows(part: QueryEffects, position: int) -> tuple[list[tuple[int, RawEffect]], int]:
+    """Returns a query's writes with their positions from `position` on, except erased ones, and the next position."""
+    kinds = SingleRowEffect.kinds
+    writes: list[RawEffect] = [effect for effect in part.effects if effect[0] in kinds]
+    is_visible = map(HIDDEN_KEY.__ne__, map(_KEY, writes))
+    return list(compress(enumerate(writes, position), is_visible)), position + len(writes)
 
 
 def _names_of_table(catalog: Catalog, table: Table) -> tuple[TableName, TableName]:

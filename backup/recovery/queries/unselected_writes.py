@@ -9,7 +9,7 @@ import sys
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from msgspec import Struct
 
@@ -21,7 +21,7 @@ from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.model.clock_steps import SkewedRange, corrected_ms
 from rewinddb.model.effect import decode_stored
-from rewinddb.model.effect_types import SingleRowEffect
+from rewinddb.model.effect_types import RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 from rewinddb.model.errors import RewindError
 from rewinddb.model.formatting import format_time
@@ -83,11 +83,12 @@ class ShapeFilter:
         if not (isinstance(origin, Origin) and self._is_alike(origin, part.tags)):
             return 0
         is_own = self.owner in (None, origin.user)
+        kinds, keys, effects = SingleRowEffect.kinds, self.keys, cast("list[RawEffect]", part.effects)
+        tables = [one[1] for one in effects if one[0] in kinds and (one[2] in keys if keys else one[2] != HIDDEN_KEY)]
         return sum(
-            self.has_table(one.table_id)
-            and (one.key in self.keys if self.keys else one.key != HIDDEN_KEY)
-            and (is_own or part.query.entry >= self.readable.get(one.table_id, sys.maxsize))
-            for one in SingleRowEffect.among(part.effects)
+            tables.count(table_id)
+            for table_id in set(tables)
+            if self.has_table(table_id) and (is_own or part.query.entry >= self.readable.get(table_id, sys.maxsize))
         )
 
 

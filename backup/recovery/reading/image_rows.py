@@ -5,9 +5,10 @@ A checkpoint is hard-linked and never modified, so using one costs the same for 
 
 import os
 import shutil
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from itertools import chain, starmap
+from itertools import chain, compress, starmap
 from pathlib import Path
 from typing import Final
 from weakref import finalize
@@ -163,12 +164,30 @@ class CheckpointRows(ImageRows):
         reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)
         ordered, prefix = sorted(keys), table_prefix(table.table_id)
         found: dict[bytes, bytes] = {}
-        for start in range(0, len(ordered), KEYS_PER_READ):
+        for start in range(self._scan_dense(reader, prefix, ordered, keep, found), len(ordered), KEYS_PER_READ):
             chunk = ordered[start : start + KEYS_PER_READ]
             with blaming_checkpoint(self.folder.name):
                 rows = reader.get_many([prefix + key for key in chunk])
             found.update((key, keep(row)) for key, row in zip(chunk, rows, strict=True) if row is not None)
         return found
+
+    def _scan_dense(
+        self, reader: RocksReader, prefix: bytes, ordered: list[bytes], keep: RowReducer, found: dict[bytes, bytes]
+    ) -> int:
+        """Adds rows to `found` by a scan, while most stored keys are requested. Returns how many keys that settles."""
+        at, high = 0, prefix_end(prefix)
+        with blaming_checkpoint(self.folder.name):
+            while len(ordered) - at >= KEYS_PER_READ:
+                keys, rows = reader.scan_chunk(prefix + ordered[at], high, KEYS_PER_READ, skip=len(prefix))
+                end = bisect_right(ordered, keys[-1], at) if len(keys) == KEYS_PER_READ else len(ordered)
+                requested, at = ordered[at:end], end
+                if requested != keys:
+                    is_requested = list(map(set(requested).__contains__, keys))
+                    keys, rows = list(compress(keys, is_requested)), list(compress(rows, is_requested))
+                found.update(zip(keys, map(keep, rows), strict=True))
+                if 2 * len(requested) < KEYS_PER_READ:
+                    break
+        return at
 
     def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:
         reader = self._reader = self._reader or RocksReader(self.folder, SCRATCH_SETTINGS)

@@ -31,7 +31,7 @@ from rewinddb.backup.recovery.reading.sources import HistorySpan
 from rewinddb.backup.recovery.reading.spill import SpilledBytes
 from rewinddb.backup.vaults.format.entries import LogEntry
 from rewinddb.backup.vaults.format.manifest import TableImage
-from rewinddb.backup.vaults.format.row_filter import rows_of
+from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
 from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 
 BATCH_WRITES: Final = 20_000  # whose rows are looked up in the base state together
@@ -118,33 +118,38 @@ class VersionReader:
     _load: RowReducer = field(default=bytes, init=False)
 
     def __iter__(self) -> Iterator[RowVersions]:
-        tables, keys = self.tables, self.keys
+        tables = self.tables
         families = tables if isinstance(tables, Mapping) else {one: TableFamily.of(one) for one in tables}
+        with rejecting_malformed_effects():
+            for number, writes in groupby(self._sorted_writes(families), attrgetter("family")):
+                yield from self._versions(number, families[number], writes)
+
+    def _sorted_writes(self, families: Mapping[int, TableFamily]) -> Iterator[Write]:
+        keys = self.keys
         self._family_of = {one: number for number, family in families.items() for one in family.table_ids}
         self._sorter, self._taken = KeySorter(self.scratch), 0
         whole = {
             one for one, at in self._family_of.items() if keys is None and (self.unwritten or families[at].restores)
         }
         scanned = [image for image in self.span.base.tables if image.table_id in whole]
-        with rejecting_malformed_effects():
-            # The range is read first, because it determines which of the earlier writes are needed.
-            touched = self._sort(self.first_index, self.span.last_index, self._family_of, keys)
-            self._sort(self.span.base.log_index + 1, self.first_index - 1, whole, None)
-            self._sort(self.span.base.log_index + 1, self.first_index - 1, self._family_of.keys() - whole, touched)
-            for number, key in product(families, keys if isinstance(keys, Collection) else ()):
-                self._sorter.add(Write(number, key, 0))
-            self._total = self._sorter.count + sum(image.rows for image in scanned)
-            scans = (self._scan(image, families[self._family_of[image.table_id]]) for image in scanned)
-            for number, writes in groupby(
-                merge(self._sorter.sorted(self._report), *scans, key=ORDER), attrgetter("family")
-            ):
-                yield from self._versions(number, families[number], writes)
+        # The range is read first, because it determines which of the earlier writes are needed.
+        touched = self._sort(self.first_index, self.span.last_index, self._family_of, keys)
+        self._sort(self.span.base.log_index + 1, self.first_index - 1, whole, None)
+        self._sort(self.span.base.log_index + 1, self.first_index - 1, self._family_of.keys() - whole, touched)
+        for number, key in product(families, keys if isinstance(keys, Collection) else ()):
+            self._sorter.add(Write(number, key, 0))
+        self._total = self._sorter.count + sum(image.rows for image in scanned)
+        scans = (self._scan(image, families[self._family_of[image.table_id]]) for image in scanned)
+        return merge(self._sorter.sorted(self._report), *scans, key=ORDER)
+
+    def _read_log(self, first: int, last: int, only: RowFilter) -> Iterable[LogEntry]:
+        return self.span.log.read(first, last, only=only)
 
     def _sort(self, first: int, last: int, table_ids: Collection[int], keys: Keys) -> Keys:
         """Sorts the writes of some entries. Returns the keys that may have earlier versions of interest."""
         touched, exact, is_range = TouchedKeys(), exact_keys(keys), first == self.first_index
         if first <= last and table_ids and (exact is None or exact):
-            entries = self._observe(self.span.log.read(first, last, only=rows_of(table_ids, exact, self.within)), first)
+            entries = self._observe(self._read_log(first, last, rows_of(table_ids, exact, self.within)), first)
             for write in row_writes(entries, table_ids, keys):
                 write.family, write.row = self._family_of[write.table_id], write.row and self.keep(write.row)
                 write.is_target = is_range and self.is_target is not None and self.is_target(write)

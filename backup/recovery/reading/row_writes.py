@@ -59,9 +59,14 @@ class TouchedKeys:
         self._slots = mmap.mmap(-1, FILTER_SLOTS)  # zeroed page by page, as it is used
 
     def add(self, key: bytes) -> None:
-        self._slots[hash(key) % FILTER_SLOTS] = 1
+        self.update((key,))
+
+    def update(self, keys: Collection[bytes]) -> None:
+        slots = self._slots
+        for key in keys:
+            slots[hash(key) % FILTER_SLOTS] = 1
         if self.exact is not None:
-            self.exact.add(key)
+            self.exact.update(keys)
             if len(self.exact) > MAX_HASHES:
                 self.exact = None
 
@@ -77,7 +82,9 @@ def exact_keys(keys: Keys) -> Collection[bytes] | None:
     return keys.exact if isinstance(keys, TouchedKeys) else keys
 
 
-def row_writes(entries: Iterable[LogEntry], table_ids: Container[int], keys: Keys = None) -> Iterator[Write]:
+def row_writes(
+    entries: Iterable[LogEntry], table_ids: Container[int], keys: Keys = None, *, is_target: bool = False
+) -> Iterator[Write]:
     """Yields the writes to some tables, or to some keys in them, except erased ones. Raises Corrupt."""
     exact, kinds = exact_keys(keys), SingleRowEffect.kinds
     has_key, selected = payload_test(exact), keys if exact is None else frozenset(exact)
@@ -85,10 +92,12 @@ def row_writes(entries: Iterable[LogEntry], table_ids: Container[int], keys: Key
         if has_key(payload) or is_packed(payload):
             writes: list[RawEffect] = [one for one in decode_for_tables(payload, table_ids).effects if one[0] in kinds]
             positions: Iterable[int] = range(len(writes))
+            first = write_position(log_index, 0)
             if selected is not None:
                 positions = compress(positions, map(selected.__contains__, map(_KEY, writes)))
             for at in positions:
-                kind, table_id, key, *rest = writes[at]
+                effect = writes[at]
+                table_id, key = effect[1], effect[2]
                 if table_id in table_ids and key != HIDDEN_KEY:
-                    row = rest[0] if kind == PUT_ROW else None
-                    yield Write(table_id, key, log_index * ENTRY_ROWS + at, table_id, row)
+                    row = effect[3] if effect[0] == PUT_ROW else None
+                    yield Write(table_id, key, first + at, table_id, row, is_target)

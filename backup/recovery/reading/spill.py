@@ -3,6 +3,7 @@
 import struct
 from array import array
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from pathlib import Path
 from tempfile import SpooledTemporaryFile
 from typing import Final
@@ -59,6 +60,34 @@ class SpilledBytes:
         return self._file.read(size)
 
 
+class _Handle(bytes):
+    """Stands for a row that `HeldRows` has spilled."""
+
+
+class HeldRows:
+    """Leaves rows as they are until they add up to `memory_bytes`, and replaces further ones by handles."""
+
+    def __init__(self, folder: Path | None, memory_bytes: int) -> None:
+        self.size = 0
+        self._folder, self._memory_bytes = folder, memory_bytes
+        self._spilled: SpilledBytes | None = None
+
+    def put(self, row: bytes) -> bytes:
+        """Raises NoScratchSpace."""
+        self.size += len(row)
+        if self.size <= self._memory_bytes:
+            return row
+        self._spilled = self._spilled or SpilledBytes(self._folder, min(self._memory_bytes, MEMORY_BYTES))
+        return _Handle(self._spilled.put(row))
+
+    def get(self, held: bytes | None) -> bytes | None:
+        return self._spilled.get(held) if self._spilled and isinstance(held, _Handle) else held
+
+    def get_all(self, held: Iterable[bytes | None]) -> Iterable[bytes | None]:
+        """Takes what `put` has returned so far."""
+        return held if self._spilled is None else map(self.get, held)
+
+
 def limited_result[T, Rows: tuple[bytes | None, ...]](items: Iterable[tuple[T, Rows]], hint: str) -> dict[T, Rows]:
     """Collects rows by key for a job's result. Raises BadSetting as soon as they are too large for it."""
     found, size = {}, 0
@@ -75,19 +104,25 @@ class SpilledNumbers:
     """A sequence of unsigned 64-bit numbers."""
 
     def __init__(self, folder: Path | None) -> None:
-        self._stored = SpilledBytes(folder)
+        self._folder = folder
         self._newest = array("Q")
+        self._stored_bytes = 0
+
+    @cached_property
+    def _stored(self) -> SpilledBytes:
+        return SpilledBytes(self._folder)
 
     def extend(self, numbers: Iterable[int]) -> None:
         self._newest.extend(numbers)
         if len(self._newest) * self._newest.itemsize >= READ_BYTES:
             self._stored.put(self._newest.tobytes())
+            self._stored_bytes = self._stored.size
             del self._newest[:]
 
     def __len__(self) -> int:
-        return self._stored.size // self._newest.itemsize + len(self._newest)
+        return self._stored_bytes // self._newest.itemsize + len(self._newest)
 
     def __iter__(self) -> Iterator[int]:
-        for offset in range(0, self._stored.size, READ_BYTES):
+        for offset in range(0, self._stored_bytes, READ_BYTES):
             yield from array("Q", self._stored.read(offset, READ_BYTES))
         yield from self._newest

@@ -5,7 +5,7 @@ written meanwhile.
 """
 
 import sqlite3
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -55,6 +55,17 @@ class ConcurrentWrites:
             history.append(first, LATEST)
             history.runs += rest.runs
             history.row = rest.row
+
+    def skip_own(self, log_index: int) -> None:
+        """Saves reading an entry that holds only writes of the undo. It never returns to their rows."""
+        self._recent.skip(log_index)
+
+    def written_among(self, table_id: int, keys: Sequence[bytes]) -> set[bytes]:
+        """Returns those of a batch's keys whose histories `extend` would change."""
+        if self._db is None:
+            return set()
+        query = f"SELECT key FROM rows WHERE table_id = ? AND key IN ({','.join('?' * len(keys))})"
+        return {key for (key,) in self._db.execute(query, (table_id, *keys))}
 
     def close(self) -> None:
         if self._db is not None:

@@ -5,7 +5,6 @@ size.
 """
 
 from collections import Counter
-from collections.abc import Iterator
 from typing import Any, Final
 
 from msgspec import UNSET
@@ -14,8 +13,9 @@ from rewinddb.backup.service.undo.request import FieldSample, UndoJob
 from rewinddb.backup.service.undo.written_values import Observation
 from rewinddb.model import datum as d
 from rewinddb.model.documents import replace
-from rewinddb.model.field_changes import MISSING, Path, is_plain_object, is_same
+from rewinddb.model.field_changes import MISSING
 from rewinddb.model.field_selection import named_value, value_text
+from rewinddb.model.field_texts import ChangedField, changed_fields, value_of
 from rewinddb.model.keys import key_from_bytes
 from rewinddb.model.row_conditions import MAX_LISTED_MOVED, MovedRow
 from rewinddb.model.shortening import ELLIPSIS, MAX_SAMPLE_CHARACTERS, shorten_compared
@@ -27,6 +27,8 @@ MAX_CONFLICTS: Final = 50  # conflicts listed; all are counted
 MAX_CONFLICTS_PER_FIELD: Final = 20  # conflicts listed per field
 MAX_FIELDS: Final = 100  # fields that are counted individually; at most MAX_RETURNED
 OTHER_FIELDS: Final = "..."
+CONTAINER_STARTS: Final = frozenset(b"[{")
+MISSING_JSON: Final = value_text(MISSING)
 
 
 class UndoTotals:
@@ -73,9 +75,9 @@ class UndoTotals:
             self._blocked += 1
         self.counts[kind] += 1
 
-    def count_write(self, table: str, size: int) -> None:
-        """Counts a row that the undo writes, with its key."""
-        self._changed_tables[table] += 1
+    def count_write(self, table: str, size: int, rows: int = 1) -> None:
+        """Counts rows that the undo writes, and their size with the keys."""
+        self._changed_tables[table] += rows
         self._bytes += size
 
     def count_moved(self, table: str, key: bytes) -> None:
@@ -94,25 +96,28 @@ class UndoTotals:
 
     def record_preview(self, table: str, key: bytes, history: RowHistory, then: bytes | None) -> None:
         """Records for a dry run each field of a row that would change; the field "" stands for the whole row."""
-        row, next_row = (MISSING if text is None else d.loads(text) for text in (history.row, then))
-        changes = list(_changed_values(row, next_row))
+        self.record_changes(table, key, changed_fields(history.row, then), history if len(history.runs) > 1 else None)
+
+    def record_changes(self, table: str, key: bytes, changes: list[ChangedField], history: RowHistory | None) -> None:
+        """`record_preview` for a row that has been compared. It needs the `history` only if that has several runs."""
         # A row gets samples for all its fields, or else only for those that have none yet.
-        has_room = len(self._returned) + len(changes) <= MAX_RETURNED
-        for path, values in changes:
+        fields, has_room = self._fields, len(self._returned) + len(changes) <= MAX_RETURNED
+        for path, now, then in changes:
             field = ".".join(path)
-            is_new = field not in self._fields and len(self._fields) < MAX_FIELDS
-            self._fields[field if is_new or field in self._fields else OTHER_FIELDS] += 1
-            if path and field in self._fields:
+            is_new = field not in fields and len(fields) < MAX_FIELDS
+            fields[field if is_new or field in fields else OTHER_FIELDS] += 1
+            if path and field in fields:
                 # The preview suggests values for `--value`, which selects by what the query wrote. That is usually the
                 # current value. But if the query wrote 0 and a later write 35, `--overwrite` must count 0.
-                may_be_merged = self._resolves_conflicts or values[0].__class__ in (list, dict)
-                written = history.written_value(path) if may_be_merged and len(history.runs) > 1 else values[0]
-                if written.__class__ in (list, dict) and self._selection.divides(path):
-                    self._record_parts(field, written, table, key)
+                written = now or MISSING_JSON
+                if history is not None and (self._resolves_conflicts or written[0] in CONTAINER_STARTS):
+                    written = value_text(history.written_value(path))
+                if written[0] in CONTAINER_STARTS and self._selection.divides(path):
+                    self._record_parts(field, d.loads(written), table, key)
                 else:
-                    self.written.append((field, value_text(written), table, key))
+                    self.written.append((field, written, table, key))
             if has_room or is_new:
-                old, new = _abbreviate(*values)
+                old, new = _abbreviate(value_of(now), value_of(then))
                 self._add_returned(FieldSample(table=table, key=key_from_bytes(key), field=field, now=old, then=new))
 
     def _record_parts(self, field: str, written: object, table: str, key: bytes) -> None:
@@ -172,17 +177,6 @@ def conflict_sample(table: str, key: bytes, conflict: FieldConflict) -> FieldSam
 def violation_sample(table: str, row: bytes, violation: ConstraintViolation) -> FieldSample:
     key, holder = key_from_bytes(violation.key), UNSET if violation.holder is None else key_from_bytes(violation.holder)
     return FieldSample(table=table, key=key, field=f"({violation.constraint})", before=d.loads(row), holder=holder)
-
-
-def _changed_values(old: Any, new: Any, path: Path = ()) -> Iterator[tuple[Path, tuple[Any, Any]]]:
-    """Yields paths that a selection of fields accepts, so a time is one value."""
-    if is_plain_object(old) and is_plain_object(new):
-        for name in sorted({*old, *new}):
-            one, other = old.get(name, MISSING), new.get(name, MISSING)
-            if not is_same(one, other):
-                yield from _changed_values(one, other, (*path, name))
-    elif not is_same(old, new):
-        yield path, (old, new)
 
 
 def _abbreviate(*values: Any) -> list[Any]:

@@ -15,7 +15,12 @@ from typing import Final, NamedTuple
 
 from msgspec import UNSET
 
-from rewinddb.backup.recovery.queries.row_histories import decode_history, encode_reverted
+from rewinddb.backup.recovery.queries.row_histories import (
+    RevertedItems,
+    decode_history,
+    decode_sole_run,
+    encode_reverted,
+)
 from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.writing import POLL_S, PipelinedData, ReceivedChunk
 from rewinddb.backup.service.table_successors import successor_of
@@ -32,11 +37,13 @@ from rewinddb.model.documents import replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.field_selection import ALL_FIELDS
+from rewinddb.model.field_texts import changed_fields
 from rewinddb.model.origin import QueryId, WritingQuery
 from rewinddb.model.provenance import TABLE_RECORDS, Source
 from rewinddb.model.row_conditions import Ownership, RowMatcher
-from rewinddb.model.table_definition import pause_effects
-from rewinddb.model.undo_rules import EVERYTHING, Reverted, RowHistory, UndoResult, undo_row
+from rewinddb.model.sole_runs import SelectiveUndo, SoleRun
+from rewinddb.model.table_definition import TableDefinition, pause_effects
+from rewinddb.model.undo_rules import EVERYTHING, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped
 from rewinddb.reql.context.data import Data
 from rewinddb.reql.context.responses import Fibers
@@ -48,6 +55,7 @@ from rewinddb.server.jobs.queue import Job
 
 MAX_ROWS: Final = 500  # in one log entry
 TIME_CHECK_ROWS: Final = 20  # rows between two checks of the time
+SOLE_RUN_ROWS: Final = 125  # the same for rows that need no merge
 TIME_SLICE_S: Final = 0.005  # the longest time slice
 MAX_PREVIEW_BYTES: Final = 64 << 20  # of the unique keys that a dry run remembers, since it writes none
 PREVIEW_WARNING: Final = "The undo changes so many keys of unique indexes that it may have other conflicts than these."
@@ -110,7 +118,7 @@ class UndoBatch:
     def __init__(self, job: UndoJob) -> None:
         self._job = job
         self.totals = UndoTotals(job)
-        self.reverted: list[list[Reverted]] = []
+        self.reverted: list[Sequence[RevertedItems]] = []
         self.conflicts: dict[str, list[FieldSample]] = {}
         self.done = job.done
 
@@ -142,6 +150,52 @@ class UndoBatch:
                 self.totals.record_preview(table.name, key, history, row)
         is_blocked = undone.is_refused or row is not undone.row or bool(undone.conflicts or undone.counters)
         self.totals.count_row(change_kind(now, row), history, is_blocked)
+
+    def add_sole_runs(
+        self,
+        rows: RowBatch,
+        table: UndoneTable,
+        keys: list[bytes],
+        runs: list[SoleRun | None],
+        selective: SelectiveUndo | None,
+    ) -> int:
+        """`add` for rows that need no merge. Returns their number, up to the first that is left to `add`."""
+        totals, is_dry = self.totals, self._job.dry_run
+        puts_rows = rows.has_checks or not is_dry
+        changed = inserted = deleted = unchanged = size = 0
+        for key, run in zip(keys, runs, strict=True):
+            if run is None:
+                break
+            now, row, changes = run.after, run.before, None
+            if selective is not None:
+                if (undone := selective.undo(run)) is None:
+                    break
+                row, changes = undone
+                if not changes:
+                    unchanged += 1
+                    continue
+            try:
+                if puts_rows:
+                    rows.put(key, now, row)
+            except ConstraintViolation:
+                break
+            if is_dry:
+                totals.record_changes(table.name, key, changes or changed_fields(now, row), None)
+            elif changes is None:
+                self.reverted.append(((run.first, run.last, (), False),))
+            else:
+                self.reverted.append([(run.first, run.last, path, True) for path, _, _ in changes])
+            size += len(key) + len(row or b"")
+            if row is None:
+                deleted += 1
+            elif now is None:
+                inserted += 1
+            else:
+                changed += 1
+        totals.counts.update(changed=changed, inserted=inserted, deleted=deleted, unchanged=unchanged)
+        if written := changed + inserted + deleted:
+            totals.count_write(table.name, size, written)
+        return written + unchanged
 
     def add_conflict(self, table: UndoneTable, sample: FieldSample) -> None:
         self.conflicts.setdefault(table.live.uuid, []).append(sample)
@@ -178,6 +232,7 @@ class RowUndo:
         self._unmatched_fields = set() if is_resumed else {*self.job.row.overwrite, *self.job.row.delta} - {EVERYTHING}
         self._fields = self.job.row.field_selection
         self._unmatched_selection = ALL_FIELDS if is_resumed else self._fields
+        self._selective = None if self._fields.is_everything else SelectiveUndo(self._fields)
         self._written = WrittenValues(is_resumed)
         successors = self.source.successors
         self._pending = {successors[one.uuid]: b"" for one in self.source.tables.values() if one.uuid in successors}
@@ -256,23 +311,58 @@ class RowUndo:
         table = self._table_of(chunk, batch, len(chunk.keys) - begin)
         end = len(chunk.keys) if table is None else begin
         if table is not None and rows is not None:
-            keys, budget = chunk.keys[begin : begin + MAX_ROWS], CpuBudget(TIME_SLICE_S, thread_time)
-            for key, now in zip(keys, data.get_pending_many(table.live.table_id, keys), strict=True):
-                history = self._history(table, key, chunk.rows[end], now)
+            end += self._add_rows(batch, rows, table, chunk, slice(begin, begin + MAX_ROWS))
+        batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
+        if rows is not None and rows.effects and not job.dry_run:
+            log_index = data.next_index()  # the job's document makes it an entry of its own
+            rows.commit(job=partial(self._job_effects, batch))
+            self.source.later.skip_own(log_index)
+        elif rows is not None:
+            rows.commit()
+        self._finish(batch)
+        return end
+
+    def _add_rows(self, batch: UndoBatch, rows: RowBatch, table: UndoneTable, chunk: ReceivedChunk, part: slice) -> int:
+        """Adds rows of a chunk to a batch for one time slice, without yielding. Returns their number."""
+        data, job, table_id = self.data, self.job.row, table.live.table_id
+        keys, encoded, budget = chunk.keys[part], chunk.rows[part], CpuBudget(TIME_SLICE_S, thread_time)
+        runs = self._sole_runs(table, chunk.table_id, keys, encoded)
+        # A preview reads no row that the log proves unchanged. For a write, the storage needs the old row anyway.
+        read = [key for key, run in zip(keys, runs, strict=True) if run is None or not job.dry_run]
+        live = dict(zip(read, data.get_pending_many(table_id, read), strict=True))
+        if not job.dry_run:
+            runs = [run if run and run.after == now else None for run, now in zip(runs, live.values(), strict=True)]
+        at = 0
+        while at < len(keys) and not (at and budget.is_spent(self.fibers.run_s())):
+            end = min(at + SOLE_RUN_ROWS, len(keys))
+            while at < end:
+                if runs[at] and not self._unmatched_fields and self._unmatched_selection.is_everything:
+                    at += batch.add_sole_runs(rows, table, keys[at:end], runs[at:end], self._selective)
+                    if at == end:
+                        break
+                key, run = keys[at], runs[at]
+                history = self._history(table, key, encoded[at], run.after if run else live[key])
                 if self._selects(batch, chunk.table_id, table, key, history):
                     undone = undo_row(history, job.overwrite, job.delta, self._fields)
-                    if undone.row != now and self._is_overdue(table, undone.row):
+                    if undone.row != history.row and self._is_overdue(table, undone.row):
                         batch.totals.count_overdue(table.name, key)
                     else:
                         batch.add(data, rows, table, key, history, undone)
-                end += 1
-                if not end % TIME_CHECK_ROWS and budget.is_spent(self.fibers.run_s()):
-                    break
-        batch.done = (chunk.table_id, chunk.keys[end - 1].hex())
-        if rows is not None:
-            rows.commit(job=partial(self._job_effects, batch) if rows.effects else None)
-        self._finish(batch)
-        return end
+                at, end = at + 1, min(end, at + TIME_CHECK_ROWS)
+        return at
+
+    def _sole_runs(
+        self, table: UndoneTable, table_id: int, keys: list[bytes], encoded: list[bytes]
+    ) -> list[SoleRun | None]:
+        """Returns a run for each row that nobody else has written, up to the end of the log as `_open` has read it.
+
+        The worker has shown that up to its last entry, for the table with this ID. `later` has all the rest.
+        """
+        has_overdue_rows = self.source.matchers is not None and TableDefinition.of(table.live).is_expiring
+        if table.live.table_id != table_id or self.job.row.into is not None or has_overdue_rows:
+            return [None] * len(keys)
+        written = self.source.later.written_among(table_id, keys)
+        return [None if key in written else decode_sole_run(row) for key, row in zip(keys, encoded, strict=True)]
 
     def _open(self, chunk: ReceivedChunk) -> RowBatch | None:
         """Opens a batch for the rows of a chunk, with the log read to its end. None if their table is gone."""

@@ -141,6 +141,7 @@ def new_server(command, rules, keeps_tables=False):
     groups = {one.group_name for one in rules}
     patches = ["fast_compaction"] * bool(groups & {*CRASHING_GROUPS}) + ["fast_standby"] * ("standby" in groups)
     patches += ["eager_keeping", "copied_restores"] * (keeps_tables or "keeping" in groups)
+    patches += ["short_sweeps"]
     return Server(command, patches, is_aged="aging" in groups)
 
 

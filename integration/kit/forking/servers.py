@@ -31,6 +31,7 @@ FORKABLE_PATCHES = {
     "held_jobs",
     "patient_supervisor",
     "promotion_steps",
+    "short_sweeps",
     "small_caches",
 }
 """The patches that are worth a template. On import, they read no arguments and set no signal handlers."""

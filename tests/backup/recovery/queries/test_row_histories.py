@@ -252,7 +252,7 @@ def test_table_created_within_log_needs_no_image(server, tmp_path):
 def test_chunks_are_bounded(server, tmp_path, monkeypatch):
     """The server reverts a chunk without yielding to other writers."""
     log = server.own_log(tmp_path / "log")
-    for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [2] * 5)):
+    for limit, value, expected in (("CHUNK_ROWS", 4, [4, 4, 2]), ("CHUNK_BYTES", 180, [3, 3, 4])):
         with monkeypatch.context() as patched:
             patched.setattr(row_histories, limit, value)
             found = read(tmp_path, log, name_of(server.wrong))

@@ -82,3 +82,16 @@ def test_full_load_is_compressed(past: ScriptedHistory, tmp_path: Path) -> None:
     image = past.image(past.write(*(put_row(2, number, "1" * 1000) for number in range(200))))
     VaultRows(past.vault, image).load_into(tmp_path / "all", None, 0, ignore_progress)
     assert sum(path.stat().st_size for path in (tmp_path / "all").glob("*.sst")) < image.row_bytes / 2
+
+
+@pytest.mark.slow
+def test_checkpoint_finds_dense_and_sparse_keys(past: ScriptedHistory) -> None:
+    log_index = past.write(*(put_row(1, number) for number in range(128, 600, 2)))
+    rows, orders = (
+        CheckpointRows(past.folder / "checkpoints" / past.checkpoint(log_index).name),
+        past.image(2).tables[0],
+    )
+    dense, sparse = range(0, 200, 2), range(200, 600, 10)
+    for numbers in (range(-50, 700), dense, sparse, [*dense, *sparse], range(1, 600, 2), range(600, 700)):
+        expected = {primary_key_bytes(number): row_of(number) for number in numbers if number in range(0, 600, 2)}
+        assert rows.find(orders, set(map(primary_key_bytes, numbers))) == expected

@@ -26,7 +26,7 @@ def test_numbers_can_be_read_repeatedly_after_spilling(tmp_path: Path, monkeypat
 
 @pytest.mark.slow
 def test_undo_of_a_delete_does_not_hold_the_deleted_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("rewinddb.backup.recovery.reading.row_versions.BATCH_BYTES", 1 << 19)
+    monkeypatch.setattr("rewinddb.backup.recovery.reading.sweeps.BATCH_BYTES", 1 << 19)
     past, count, size = ScriptedHistory(tmp_path), 400, 100_000
     checkpoint = past.write(*(put_row(1, number, f'"{"x" * size}"') for number in range(count)))
     query = past.by(WritingQuery("anna", "", "delete"), *(delete_row(1, number) for number in range(count)))

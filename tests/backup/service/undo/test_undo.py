@@ -282,6 +282,7 @@ def test_progress_and_yielding(shop, monkeypatch):
     monkeypatch.setattr(summary_reader, "PROGRESS_ENTRIES", 1)
     monkeypatch.setattr(row_versions, "REPORTED_BYTES", 1)
     monkeypatch.setattr(writing, "TIME_CHECK_ROWS", 3)
+    monkeypatch.setattr(writing, "SOLE_RUN_ROWS", 3)
     monkeypatch.setattr(writing, "TIME_SLICE_S", -1.0)
     monkeypatch.setattr("rewinddb.model.cpu_budget.MAX_ELAPSED_S", 0.0)
     shown, set_row = [], Job.row.fset
