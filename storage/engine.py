@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, Protocol
 
 from rewinddb.model.scan_pause import LongScan, give_up, with_pause
+from rewinddb.storage.column_cache import ColumnCache
 
 SCAN_ROWS: Final = 512  # rows per chunk of `scan`: amortizes the seek and still fits in the CPU cache
 
@@ -89,6 +90,10 @@ class View(Reader, Protocol):
 
 class Engine(Reader, Protocol):
     """A writable store, used from one thread. `flush` and `checkpoint` may run on another."""
+
+    @property
+    def columns(self) -> ColumnCache:
+        """The engine reports every change of its rows to it."""
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
         """Atomically writes the changes and the applied index.

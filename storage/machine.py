@@ -52,6 +52,7 @@ from rewinddb.model.effect_types import (
     RowEffect,
     SystemEffect,
 )
+from rewinddb.model.erasure import ERASURE_LIST
 from rewinddb.model.errors import Corrupt, Overloaded, RewindError, Unfinished
 from rewinddb.model.index_function import IndexFunction
 from rewinddb.model.receipts import ReceiptChange
@@ -694,6 +695,8 @@ class Machine:
         self.catalog.apply(effect)
 
     def _announce_catalog(self, log_index: int, time_ms: int, effect: Effect) -> None:
+        if (put := PutSystem.of(effect)) and put.collection == ERASURE_LIST.name:
+            self.engine.columns.clear()  # a block keeps the values of a deleted row until the next scan
         if self.before_catalog is not None:
             self.before_catalog(log_index, time_ms, effect)
 

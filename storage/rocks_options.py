@@ -27,6 +27,7 @@ RECENT_SHARE: Final = 4  # 1/N of the cache is for recently read rows
 MAX_RECENT_BYTES: Final = 512 << 20
 LAZY_ROWS_SHARE: Final = 16  # 1/N of the main engine's cache is for large rows with their offsets (`model/lazy_row`)
 MAX_LAZY_ROWS_BYTES: Final = 64 << 20
+COLUMNS_SHARE: Final = 8  # `column_cache` may borrow 1/N of the main engine's cache from its block cache
 BUFFER_SHARE: Final = 4  # 1/N of a large cache is for `cache_buffer`, which then also holds rows
 LOOKUPS_SHARE: Final = 16  # 1/N of a small cache is for `cache_buffer`, which then holds only index lookups
 UNFILTERED_FILES_SHARE: Final = 2 * RESERVED_SHARE  # 1/N of the open file limit is for `unfiltered_options`
@@ -59,6 +60,11 @@ class RocksSettings:
     def lazy_rows_bytes(self) -> int:
         """A process has one cache of lazy rows, which its main engine accounts for."""
         return min(self.cache_bytes // LAZY_ROWS_SHARE, MAX_LAZY_ROWS_BYTES) if self.is_main else 0
+
+    @property
+    def columns_bytes(self) -> int:
+        """A part of `block_cache_bytes`, which the block cache has for as long as no scan needs it."""
+        return self.cache_bytes // COLUMNS_SHARE if self.is_main else 0
 
     @property
     def buffers_rows(self) -> bool:

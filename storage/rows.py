@@ -19,6 +19,7 @@ from rewinddb.model.catalog import Catalog, Index, Table
 from rewinddb.model.errors import ReqlOpFailedError
 from rewinddb.model.index_function import COMPOUND_ABSENT, OMITTED, omitted_primary_key
 from rewinddb.storage.cached_views import CachedView, WrittenKeys
+from rewinddb.storage.column_cache import ColumnCache, TableState
 from rewinddb.storage.engine import Engine, Reader, View, scan
 from rewinddb.storage.key_prefixes import DroppedNames, TablePrefixes, describe_table
 from rewinddb.storage.layout import PREFIX_BYTES, RECEIPTS_PREFIX, omitted_key, prefix_end
@@ -29,6 +30,9 @@ from rewinddb.storage.sindex import LISTED, PRESENT, Sindex
 
 DIGEST_BYTES: Final = 32
 HASH_MODULUS: Final = 1 << 256
+
+ColumnState = tuple[ColumnCache, int]
+"""The column cache of an engine, and its version in one state."""
 
 
 def sum_of_digests(keys: Iterable[bytes], rows: Iterable[bytes]) -> int:
@@ -100,6 +104,14 @@ class Store(ABC):
         end = prefix_end(prefix) if high is None else prefix + high
         rows, last = self._reader.scan_values(start, end, limit, reverse)
         return rows, last[PREFIX_BYTES:]
+
+    def cached_table(self, table_id: int) -> TableState | None:
+        """Returns what a scan needs to use the column cache, or None if this state has none."""
+        prefix, state = self._prefixes[table_id], self._column_state()
+        return TableState(*state, self, table_id, prefix) if state is not None and state[0].limit_bytes else None
+
+    @abstractmethod
+    def _column_state(self) -> ColumnState | None: ...
 
     def scan(
         self, table_id: int, low: bytes | None = None, high: bytes | None = None, reverse: bool = False
@@ -222,8 +234,10 @@ class StoreView(Store):
         counts: Mapping[int, int],
         sindexes: Mapping[int, Sindex],
         on_close: Callable[[], object] = lambda: None,
+        columns: ColumnState | None = None,
     ) -> None:
         super().__init__(view, catalog, counts, sindexes)
+        self._columns = columns
         self._view = view
         self._on_close: Callable[[], object] | None = on_close
 
@@ -239,6 +253,9 @@ class StoreView(Store):
     def uses_cache(self) -> bool:
         """Whether lookups of unchanged rows go through the row cache."""
         return isinstance(self._view, CachedView) and self._view.uses_cache
+
+    def _column_state(self) -> ColumnState | None:
+        return self._columns
 
     def view(self) -> StoreView:
         return self
@@ -263,6 +280,7 @@ class LiveStore(Store):
         self.written = WrittenKeys()
         self.states: ReadStates[StoreView] = ReadStates(engine, lambda: self._reader.applied_index, self._cached_view)
         self._frozen: CachedView | None = None
+        self._frozen_version = 0  # of the column cache
         self._ready: dict[int, Sindex] | None = None  # the complete indexes, which views share
 
     def drop_table(self, table: Table) -> None:
@@ -290,6 +308,7 @@ class LiveStore(Store):
         if self._frozen is None:
             self._reader = self._frozen = CachedView(self._engine.view(), self._engine, self.written, is_shared=True)
             self._read, self._counts = self._frozen.get, dict(self._live_counts)
+            self._frozen_version = self._engine.columns.version
 
     def thaw(self) -> None:
         if self._frozen is not None:
@@ -301,12 +320,17 @@ class LiveStore(Store):
         """Switches to another engine. Views of the old one are closed when it is."""
         self.thaw()
         self.written.forget()
+        self._engine.columns.clear()
         self._reader = self._engine = self.states.engine = engine
         self._read = engine.get
         self._prefixes.clear()
 
     def view(self) -> StoreView:
         return self._view_of(self._engine.view() if self._frozen is None else self._frozen.share())
+
+    def _column_state(self) -> ColumnState:
+        columns = self._engine.columns
+        return columns, columns.version if self._frozen is None else self._frozen_version
 
     def _cached_view(self) -> StoreView:
         if self._frozen is not None:
@@ -317,7 +341,8 @@ class LiveStore(Store):
         if self._ready is None:
             self._ready = {index_id: sindex for index_id, sindex in self._sindexes.items() if sindex.is_ready}
         self.open_views += 1
-        return StoreView(view, self.catalog.snapshot(), dict(self._counts), self._ready, self._view_closed)
+        catalog, counts = self.catalog.snapshot(), dict(self._counts)
+        return StoreView(view, catalog, counts, self._ready, self._view_closed, self._column_state())
 
     def _view_closed(self) -> None:
         self.open_views -= 1

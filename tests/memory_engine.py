@@ -8,6 +8,7 @@ from pathlib import Path
 
 from sortedcontainers import SortedDict
 
+from rewinddb.storage.column_cache import ColumnCache
 from rewinddb.storage.engine import PinnedBytes, WriteSet
 
 
@@ -47,6 +48,7 @@ class MemoryEngine(_MemoryReader):
     def __init__(self) -> None:
         super().__init__(SortedDict(), 0)
         self._flushed: tuple[SortedDict, int] = (SortedDict(), 0)
+        self.columns = ColumnCache(64 << 20)
 
     def write(self, changes: WriteSet, applied_index: int) -> None:
         table = self._table
@@ -58,6 +60,9 @@ class MemoryEngine(_MemoryReader):
                 table.pop(key, None)
             else:
                 table[key] = value
+        if changes.ranges:
+            self.columns.clear()
+        self.columns.written(changes.rows)
         self.applied_index = applied_index
 
     def get_uncached(self, key: bytes) -> bytes | None:
@@ -80,6 +85,7 @@ class MemoryEngine(_MemoryReader):
         """Loses what was not flushed, as after `kill -9`."""
         table, self.applied_index = self._flushed
         self._table = table.copy()
+        self.columns.clear()
 
     def checkpoint(self, folder: Path) -> int:
         folder.mkdir()

@@ -70,7 +70,10 @@ def check_queries(history, writer, reader, rng, rounds):
 
 def new_history(server, rng, padding=0):
     with server.connect() as conn:
-        return History(conn, rng.random(), padding=padding)
+        history = History(conn, rng.random(), padding=padding)
+        for _ in range(2):  # the second scan loads the column cache
+            TASKS.pluck("id", "amount", "due", "owner", "code").count().run(conn)
+        return history
 
 
 def test_on_a_leader(start, rng, rounds):

@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.column_blocks import CachedTable
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import ReqlError
 from rewinddb.model.origin import WritingQuery
@@ -172,6 +173,9 @@ class Data(RowReader, Protocol):
     def reservations(self) -> RowReservations: ...
     @property
     def states(self) -> ReadStates: ...
+    def cached_table(self, table_id: int) -> CachedTable | None:
+        """Lets a scan use the column cache. None unless the stored rows are all that `scan_rows` returns and does."""
+
     def run_atomically[T](self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 

@@ -4,6 +4,7 @@ Each operation is named here, so the type checker reports a wrapper that lacks a
 """
 
 from rewinddb.model.catalog import Catalog
+from rewinddb.model.column_blocks import no_cached_table
 from rewinddb.reql.context.data import Administration, Data, Receipts, RetainedLog
 
 
@@ -15,6 +16,7 @@ class ForwardingData:
         self.get = data.get
         self.get_many = data.get_many
         self.scan_rows = data.scan_rows
+        self.cached_table = no_cached_table  # the cache would bypass a subclass's `scan_rows`
         self.scan_index_chunk = data.scan_index_chunk
         self.scan_index_rows = data.scan_index_rows
         self.count = data.count

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NoReturn, Protocol, cast
 
+from rewinddb.model.column_blocks import CachedTable
 from rewinddb.model.erasure import ErasedKeys, erasure_ids, keys_erased_since
 from rewinddb.model.errors import transient_failure
 from rewinddb.reql.context.data import Data, Holder, NewError, RowReader
@@ -31,6 +32,12 @@ class _Query(Protocol):
     state: ReadState | None
 
     def read_from(self, data: Data) -> None: ...
+
+
+class StateRows(RowReader, Protocol):
+    """The view that a holder of a state gets."""
+
+    def cached_table(self, table_id: int) -> CachedTable | None: ...
 
 
 class _Unchanging:
@@ -62,7 +69,7 @@ class ReadState:
         self.rows: Any = None
         env.data.states.hold(self, log_index)
 
-    def read_from(self, rows: RowReader) -> None:
+    def read_from(self, rows: StateRows) -> None:
         self.rows = rows
         self._continue_on(EarlierData(self.live, rows, self._env.resolved, is_writing=self._env.query is not None))
 
@@ -119,7 +126,7 @@ NEVER_YIELDS: Final = cast(ReadState, object())
 class EarlierData(ForwardingData):
     """Reads rows and counts from a view. `resolved` is `Env.resolved`."""
 
-    def __init__(self, live: Data, rows: RowReader, resolved: dict[Any, Any], *, is_writing: bool) -> None:
+    def __init__(self, live: Data, rows: StateRows, resolved: dict[Any, Any], *, is_writing: bool) -> None:
         super().__init__(live)
         check = _CatalogCheck(live, rows, resolved, allows_erasures=is_writing)
         visible = UnerasedRows(rows, check.erased_keys) if is_writing and live.catalog is not rows.catalog else rows
@@ -129,6 +136,8 @@ class EarlierData(ForwardingData):
         self.scan_rows = check.before(visible.scan_rows, check.table)
         self.scan_index_chunk = check.before(visible.scan_index_chunk, check.index)
         self.scan_index_rows = check.before(visible.scan_index_rows, check.index)
+        if visible is rows:
+            self.cached_table = check.before(rows.cached_table, check.table)
         self.index_ready = partial(_is_ready_in_view, live, rows)
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from rewinddb.model import datum as d
 from rewinddb.reql.planner.conditions import MAX_DEPTH, FieldPath, chained_arguments, plain_arguments
+from rewinddb.reql.planner.key_sets import KeySets
 from rewinddb.reql.runtime.read_paths import is_row
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Parameter
@@ -31,6 +32,10 @@ class RowShape(NamedTuple):
     objects: frozenset[FieldPath] = frozenset()
     arrays: frozenset[FieldPath] = frozenset()
 
+    @property
+    def fits_all_objects(self) -> bool:
+        return not any(self.objects) and not self.arrays
+
     def fits(self, row: Any) -> bool:
         for path in self.objects:
             value = _value_at(row, path)
@@ -43,6 +48,13 @@ class RowShape(NamedTuple):
 
 
 ANY_SHAPE: Final = RowShape()
+
+
+class RequiredKeys(NamedTuple):
+    """A filter rejects each row that has this shape but not these keys, and raises no error for it."""
+
+    keys: KeySets
+    shape: RowShape = ANY_SHAPE
 
 
 def _value_at(value: Any, path: FieldPath) -> Any:

@@ -4,7 +4,7 @@
 The fields of a large row, and paths within them, come from `model/lazy_row`.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import lru_cache
 from itertools import repeat
 from typing import Any, Final, TypedDict
@@ -30,13 +30,34 @@ class PartialRows:
     def __init__(self, rows: list[Any], texts: Sequence[bytes]) -> None:
         self.rows = rows
         self.texts = texts
-        self._by_id: dict[int, bytes] | None = None
+        self._by_id: dict[int, int] | None = None
 
     def text_of(self, row: Any) -> bytes | None:
         """Returns the text of one of these rows, or None for any other object."""
         if self._by_id is None:
-            self._by_id = dict(zip(map(id, self.rows), self.texts, strict=True))
-        return self._by_id.get(id(row))
+            self._by_id = dict(zip(map(id, self.rows), range(len(self.rows)), strict=True))
+        at = self._by_id.get(id(row))
+        return None if at is None else self.texts[at]
+
+
+class CachedRows(Sequence[bytes]):
+    """Partial rows from the column cache. As a sequence it has their texts, which are read only when they are used."""
+
+    __slots__ = ("keys", "read", "rows")
+
+    def __init__(self, rows: list[Any], keys: list[bytes], read: Callable[[list[bytes]], list[bytes]]) -> None:
+        self.rows = rows
+        self.keys = keys
+        self.read = read
+
+    def __len__(self) -> int:
+        return len(self.keys)
+
+    def __getitem__(self, at: Any) -> Any:
+        return self.read([self.keys[at]])[0]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.read(self.keys))
 
 
 def is_worth_partial_decoding(texts: Sequence[bytes]) -> bool:

@@ -83,9 +83,9 @@ class Operation:
         fields = self.reads()
         return None if fields is None or len(fields) > MAX_PATHS else [(name,) for name in fields]
 
-    def required_values(self, env: Env) -> dict[tuple[str, ...], bytes]:
-        """Returns the keys of the values without which it drops a plain object, and raises no error."""
-        return {}
+    def required_keys(self, env: Env) -> Any:
+        """Returns the planner's `RequiredKeys`, if it drops the rows without certain values and raises no error."""
+        return None
 
     def edit(self, env: Env) -> RowEdit | None:
         """Describes it, if it has no effects, and leaves all but some named fields unread and unchanged."""

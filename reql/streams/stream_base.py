@@ -19,6 +19,7 @@ from rewinddb.model.pacing import stepwise
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.runtime.missing_field import MissingFieldError
 from rewinddb.reql.runtime.partial_decoding import (
+    CachedRows,
     PartialRows,
     decode_all,
     decode_without,
@@ -101,6 +102,10 @@ class Stream(Value):
         """The next rows as JSON texts, where the source has them; only called when `has_texts`."""
         raise NotImplementedError
 
+    def source_rows(self, env: Env) -> list[bytes] | CachedRows | None:
+        """Like `source_texts`, but may return rows that have only the `fields`."""
+        return self.source_texts(env)
+
     def source_count(self, env: Env) -> int | None:
         """Skips the next rows and returns their count, or None at the end. Only called when `has_texts`."""
         texts = self.source_texts(env)
@@ -176,9 +181,11 @@ class Stream(Value):
 
     def _decoded(self, env: Env, is_sent: bool = False) -> Any:
         """Returns the next rows after all operations, decoding only the fields that they need."""
-        texts = self.source_texts(env)
+        texts = self.source_rows(env)
         if texts is None:
             return None
+        if not isinstance(texts, list):
+            return self._operate_on_cached(env, texts)
         if not self.operations and not is_worth_partial_decoding(texts):
             self._partial = None
             return decode_all(texts)
@@ -225,6 +232,16 @@ class Stream(Value):
             env.stored = outer
             CHECK_JSON_SIZE.set(env.checks_text_size)
 
+    def _operate_on_cached(self, env: Env, cached: CachedRows) -> Any:
+        self._partial, self._is_size_bounded = PartialRows(cached.rows, cached), False
+        outer, env.stored = env.stored, None
+        try:
+            return self._operate(env, cached.rows, 0)
+        except MissingFieldError:  # the error shows the row, so it has to be whole
+            return self._operate(env, decode_all(cached), 0)
+        finally:
+            env.stored = outer
+
     def _plan_prefilter(self) -> tuple[int, Decode] | None:
         """Returns the number of leading filter operations, and a decoder for the fields that they read.
 
@@ -249,7 +266,7 @@ class Stream(Value):
             return 0, texts
         if len(left) * 4 > len(rows) * 3 and len(texts[0]) < MIN_LAZY_BYTES:
             self._prefilter = None  # decoding nearly all small rows twice is slower
-        return count, _texts_of(left, rows, texts)
+        return count, texts_of(left, rows, texts)
 
     def fields(self) -> Fields | None:
         """Returns the source fields that the pipeline reads; None for all or unknown."""
@@ -361,8 +378,10 @@ class Stream(Value):
         `reads` are the fields that the caller needs; others may or may not be decoded.
         """
         texts = self.source_texts(env)
-        if texts is None:
-            return None
+        return None if texts is None else self.filtered(env, texts, reads)
+
+    def filtered(self, env: Env, texts: list[bytes], reads: Fields) -> tuple[Rows, list[bytes]]:
+        """Like `filtered_chunk`, for texts that the caller has taken from the source."""
         decode = self._decode
         if decode is None:
             self.terminal_reads = reads
@@ -373,7 +392,7 @@ class Stream(Value):
                     decode = self._decode
         rows = decode(texts)
         left = self._operate(env, rows, 0)
-        return left, _texts_of(left, rows, texts)
+        return left, texts_of(left, rows, texts)
 
     def chunks(self, env: Env, as_texts: bool = False) -> Iterator[Any]:
         """Iterates over all chunks, yielding to the scheduler in between. Raises for an infinite stream."""
@@ -403,8 +422,8 @@ class Stream(Value):
         return "VALUE SEQUENCE"
 
 
-def _texts_of(left: Rows, rows: Rows, texts: list[bytes]) -> list[bytes]:
-    """Returns the texts of `left`, a subset of `rows`."""
+def texts_of(left: Rows, rows: Rows, texts: list[bytes]) -> list[bytes]:
+    """Returns the texts or the keys of `left`, a subset of `rows`."""
     if len(left) == len(rows):
         return texts
     ids = set(map(id, left))

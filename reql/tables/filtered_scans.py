@@ -12,6 +12,8 @@ from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.index_function import Decode, Fields
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.dependencies import recorder
+from rewinddb.reql.planner.error_free import RequiredKeys
+from rewinddb.reql.planner.key_sets import scalar_fields
 from rewinddb.reql.planner.plan import RowFilter, ScannedTable
 from rewinddb.reql.planner.row_tests import passing_or_failing
 from rewinddb.reql.planner.scans import ScanRequest
@@ -116,13 +118,18 @@ class FilteredScan(Stream):
     def _may_skip_rows(self, env: Env) -> bool:
         return self._request is not None and env.world.plans_filters and self._request.may_skip_rows(self.source)
 
+    def _required_keys(self, env: Env) -> RequiredKeys:
+        """Returns what the first filter requires of a row."""
+        found = self.operations[0].required_keys(env) if self._filter_count and env.world.plans_filters else None
+        return found or RequiredKeys({})
+
     def _searched(self, env: Env, rows: list[bytes]) -> list[bytes]:
         """Drops those rows of a chunk that the first filter is certain to reject."""
         if len(rows) < MIN_SEARCHED_ROWS or len(rows[0]) >= MIN_LAZY_SCAN_BYTES:
             return rows
         if self._required_texts is None:
-            may_search = self._filter_count and env.world.plans_filters
-            self._required_texts = required_texts(self.operations[0].required_values(env)) if may_search else []
+            keys, shape = self._required_keys(env)
+            self._required_texts = required_texts(scalar_fields(keys)) if shape.fits_all_objects else []
         found = rows_with(self._required_texts, rows)
         if 4 * len(found) > 3 * len(rows):
             self._required_texts = []  # the search costs more than it saves

@@ -5,6 +5,7 @@ Between chunks a scan holds only its last key. Every read is prepared here, whic
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import repeat
 from typing import Any, Final
 
@@ -24,12 +25,14 @@ from rewinddb.reql.planner.plan import Order, RowFilter
 from rewinddb.reql.planner.reads import ALL_KEYS, FirstRowsRead, PlannedRead, RowList
 from rewinddb.reql.planner.scans import PlannedScan, ScanRequest
 from rewinddb.reql.planner.table_indexes import TableIndexes
+from rewinddb.reql.runtime.partial_decoding import CachedRows
 from rewinddb.reql.runtime.stored_values import Conditions, Table, TableSlice
-from rewinddb.reql.streams.operations import Rows
+from rewinddb.reql.streams.operations import Rows, reads_of
 from rewinddb.reql.streams.row_sources import IteratorStream, chunked
-from rewinddb.reql.streams.stream_base import FIRST_CHUNK, MAX_CHUNK, Stream
+from rewinddb.reql.streams.stream_base import FIRST_CHUNK, MAX_CHUNK, Stream, texts_of
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import Node
+from rewinddb.reql.tables.cached_scans import CachedScan
 from rewinddb.reql.tables.filtered_scans import FilteredScan
 from rewinddb.reql.tables.index_conditions import InIndexRanges, InIndexSlice
 
@@ -355,10 +358,69 @@ class RangeScan(FilteredScan):
 class TableScan(RangeScan):
     """Rows in the order of their primary keys."""
 
-    __slots__ = ()
+    __slots__ = ("_cached",)
 
     def __init__(self, source: StoredTable, bounds: Range, part: TableSlice) -> None:
         super().__init__(source, bounds, part, FIRST_CHUNK if bounds is ALL_KEYS else FIRST_ENTRIES)
+        self._cached: CachedScan | None = None
+
+    def source_texts(self, env: Env) -> list[bytes] | None:
+        """With the cache, it returns only the rows that pass the leading filters."""
+        if self._limit < MAX_CHUNK or not self._filter_count or not self._may_use_cache(env):
+            return super().source_texts(env)
+        if self._cached is None or not self._cached.is_for_filters:
+            self._cached = CachedScan.of_filters(self.operations[: self._filter_count], self._required_keys(env))
+        cached = self._cached
+        found = self._next_chunk(env, cached)
+        if not isinstance(found, CachedRows):
+            return found
+        try:
+            passing = Stream._operate(self, env, found.rows, 0, cached.filter_count)
+        except ReqlError:  # the operations decide whether it counts
+            passing = found.rows
+        return found.read(texts_of(passing, found.rows, found.keys))
+
+    def source_rows(self, env: Env) -> list[bytes] | CachedRows | None:
+        if self._limit < MAX_CHUNK or not self._may_use_cache(env):
+            return super().source_texts(env)
+        if self._cached is None and (fields := self.fields()) is not None:
+            self._cached = CachedScan(fields, reads_of(self.operations, self.terminal_reads), self._required_keys(env))
+        if self._cached is None or self._cached.is_for_filters:
+            return self.source_texts(env)
+        return self._next_chunk(env, self._cached)
+
+    def apply_operations(self, env: Env, cached: CachedRows) -> tuple[Rows, list[bytes]]:
+        """Like `filtered`, but returns the keys of the rows in place of their texts."""
+        passing = self._operate(env, cached.rows, 0)
+        return passing, texts_of(passing, cached.rows, cached.keys)
+
+    def _may_use_cache(self, env: Env) -> bool:
+        """Whether it reads every row in key order, in full chunks, and from a disk that need not be waited for."""
+        return not (
+            self._may_plan
+            or self.is_reverse
+            or self._failure is not None
+            or self.chunk_size.rows < MAX_CHUNK
+            or env.is_live
+            or env.world.disk.is_cold(self.source.table.table_id)
+        )
+
+    def _next_chunk(self, env: Env, cached: CachedScan) -> list[bytes] | CachedRows | None:
+        """Returns the next rows from the cache, or else their texts, and then marks their range for the next scan."""
+        if not self._may_read(env):
+            return None
+        source, low = self.source, self._low
+        self._limit = limit = min(self._limit, source.traffic.chunk_rows)
+        table = env.data.cached_table(source.table.table_id) if cached.is_worthwhile else None
+        if table is not None and (chunk := cached.cursor.read(table, (low, self._high), limit)) is not None:
+            source.traffic.read += chunk.row_count
+            env.rows_read += chunk.row_count
+            self._advance(chunk.row_count, chunk.last)
+            return cached.rows_of(chunk, partial(_stored_texts, env, source.table.table_id))
+        texts = self._scan_chunk(env)
+        if table is not None:
+            table.mark((low, self._high if self._done else self._low), len(texts), limit)
+        return self._searched(env, texts) if self._request is not None else texts
 
     def narrow_sort(self, filters: Sequence[RowFilter], order: Order | None) -> bool:
         """Hints that its rows are sorted and then filtered, and that only the first matter. The planner must be on.
@@ -415,6 +477,14 @@ class TableScan(RangeScan):
         self.source.count_chunk(env, rows)
         self._advance(len(rows), last)
         return rows
+
+
+def _stored_texts(env: Env, table_id: int, keys: list[bytes]) -> list[bytes]:
+    """Returns the rows of keys that a scan has found in the query's state, and has counted."""
+    texts: list[Any] = env.data.get_many(table_id, keys)
+    if None in texts:  # a query that writes continues after an erasure, but without its rows
+        raise transient_failure("Rows were erased while the query was using them.")
+    return texts
 
 
 class IndexScan(RangeScan):

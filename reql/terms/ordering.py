@@ -4,6 +4,7 @@ Without the option `index`, rows are sorted in memory, within the array limit; t
 terms do not need. With it, rows come in index order, and further fields only break ties.
 """
 
+from collections.abc import Callable
 from typing import Any, Final
 
 from rewinddb.model import datum as d
@@ -14,7 +15,7 @@ from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.planner.plan import Order, Plan
 from rewinddb.reql.planner.rewrites import Rule
-from rewinddb.reql.runtime.partial_decoding import decoder
+from rewinddb.reql.runtime.partial_decoding import CachedRows, decoder
 from rewinddb.reql.runtime.stored_values import Conditions, Selection, Table, TableSlice
 from rewinddb.reql.runtime.values import as_string, check_array_size
 from rewinddb.reql.streams.operations import Rows
@@ -36,6 +37,8 @@ from rewinddb.reql.tables.stored_tables import IndexScan, TableScan
 from rewinddb.reql.terms.fields import FieldFunc, fields_of, subject_of
 from rewinddb.reql.terms.sort_consumers import NeededRows, needed_rows
 from rewinddb.reql.terms.sorting import Sorter, SortKey, evaluate_sort_keys, reject_args, sort_rows, value_node
+
+MAX_LOOKED_UP_ROWS: Final = 1024  # a sort that returns more does not use the column cache
 
 NOT_A_TABLE = (
     "Indexed order_by can only be performed on a TABLE or TABLE_SLICE. Make sure order_by comes before any "
@@ -247,12 +250,28 @@ class SortState:
         return rows
 
 
+class _KeptTexts:
+    """Turns what a `TextSortState` keeps into texts. `read` returns the rows of keys."""
+
+    read: Callable[[list[bytes]], list[bytes]] | None = None
+
+    def of(self, kept: list[Any]) -> list[bytes]:
+        if self.read is None:
+            return kept
+        texts = iter(self.read([one[0] for one in kept if one.__class__ is tuple]))
+        return [next(texts) if one.__class__ is tuple else one for one in kept]
+
+
 class TextSortState(SortState):
-    """`SortState` for stored rows, which stay JSON text; only the sort fields are decoded."""
+    """`SortState` for stored rows, which stay JSON text; only the sort fields are decoded.
+
+    A row from the column cache is kept as a tuple of its key, and is read only if it is among the first in the end.
+    """
 
     def __init__(self, sort_keys: list[SortKey], count: int | None, reads: Fields) -> None:
         super().__init__(sort_keys, count)
-        self._sorter = Sorter(sort_keys, count, d.loads)
+        self._texts = texts = _KeptTexts()
+        self._sorter = Sorter(sort_keys, count, lambda kept: d.loads(texts.of([kept])[0]))
         self._reads = reads
         self._presorted: list[bytes] | None = None
 
@@ -265,15 +284,27 @@ class TextSortState(SortState):
             self._sorter.add_rows(*kept)
             env.fibers.maybe_yield()
 
-    def _next(self, env: Env, stream: Stream) -> tuple[Rows, list[bytes]] | None:
-        """Returns the next partially decoded rows and their texts."""
+    def _next(self, env: Env, stream: Stream) -> tuple[Rows, list[Any]] | None:
+        """Returns the next partially decoded rows, and what to keep of them."""
+        if isinstance(stream, TableScan) and self._count is not None and self._count <= MAX_LOOKED_UP_ROWS:
+            stream.terminal_reads = self._reads
+            found = stream.source_rows(env)
+            if not isinstance(found, CachedRows):
+                return None if found is None else stream.filtered(env, found, self._reads)
+            self._texts.read = found.read
+            rows, keys = stream.apply_operations(env, found)
+            return rows, list(zip(keys))
         if stream.operations:
             return stream.filtered_chunk(env, self._reads)
         texts = stream.source_texts(env)
         return None if texts is None else (decoder(self._reads)(texts), texts)
 
     def rows(self) -> Stream:
-        return TextArrayStream(self._presorted or self._sorter.rows())
+        return TextArrayStream(self._presorted or self._texts.of(self._sorter.rows()))
+
+    def partial_result(self, env: Env) -> tuple[int, list[Any]]:
+        passed, kept = super().partial_result(env)
+        return passed, self._texts.of(kept)
 
     def _new_part(self) -> SortState | None:
         if self._count is None or self._count > MAX_PARALLEL_TOP_N:

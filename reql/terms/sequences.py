@@ -11,7 +11,7 @@ from rewinddb.model.index_function import Fields
 from rewinddb.model.lazy_row import FieldPath
 from rewinddb.reql.compilation.compiler import Compiler
 from rewinddb.reql.context.env import Env
-from rewinddb.reql.planner.key_sets import Equalities, scalar_fields
+from rewinddb.reql.planner.error_free import RequiredKeys
 from rewinddb.reql.planner.plan import Plan
 from rewinddb.reql.planner.predicate_keys import FunctionCondition
 from rewinddb.reql.planner.rewrites import Rule
@@ -225,14 +225,13 @@ class Filter(Operation):
     def paths(self) -> list[FieldPath] | None:
         return super().paths() if self.func.matches_object or self.reads() is None else paths_read(self.func)
 
-    def required_values(self, env: Env) -> Equalities:
+    def required_keys(self, env: Env) -> RequiredKeys | None:
         if self.default is not None or self.predicate.is_pattern:
-            return scalar_fields(self.predicate.key_sets())
+            return RequiredKeys(self.predicate.key_sets())
         if (analysis := FunctionCondition.error_free(self.func)) is None:
-            return {}
+            return None
         tests, condition = analysis
-        fits_all_objects = not any(tests.shape.objects) and not tests.shape.arrays and tests.holds_for(env.params)
-        return scalar_fields(condition.key_sets(env)) if fits_all_objects else {}
+        return RequiredKeys(condition.key_sets(env), tests.shape) if tests.holds_for(env.params) else None
 
 
 @special(

@@ -65,6 +65,10 @@ class AttemptRows:
     def get_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
         return [self.get(table_id, key) for key in keys]
 
+    def cached_table(self, table_id: int) -> None:
+        """The column cache lacks the attempt's writes, and would not record its reads."""
+        return
+
     def scan_rows(
         self, table_id: int, low: bytes | None, high: bytes | None, limit: int, reverse: bool = False
     ) -> tuple[list[bytes], bytes]:

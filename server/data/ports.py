@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from rewinddb.consensus.messages import Entry
+from rewinddb.model.column_blocks import CachedTable
 from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.storage.read_states import ReadStates
@@ -53,6 +54,7 @@ class LiveRows(RowReader, Protocol):
     @property
     def states(self) -> ReadStates[Any]: ...
     def view(self) -> LocalSnapshotRows: ...
+    def cached_table(self, table_id: int) -> CachedTable | None: ...
     def receipt(self, receipt_id: bytes) -> tuple[bytes, bytes] | None: ...
 
 

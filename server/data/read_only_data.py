@@ -4,6 +4,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
+from rewinddb.model.column_blocks import no_cached_table
 from rewinddb.model.errors import NotLeader
 from rewinddb.reql.context.data import ReadStates, RetainedLog
 from rewinddb.reql.context.read_state import UNCHANGING
@@ -22,6 +23,7 @@ class ReadOnlyData(ABC):
         self.get = rows.get
         self.get_many = rows.get_many
         self.scan_rows = rows.scan_rows
+        self.cached_table = no_cached_table  # the cache would bypass a subclass's `scan_rows`
         self.scan_index_chunk = rows.scan_index_chunk
         self.scan_index_rows = rows.scan_index_rows
         self.count = rows.count

@@ -138,6 +138,7 @@ class Replica:
         self.get = rows.get
         self.get_many = rows.get_many
         self.scan_rows = rows.scan_rows
+        self.cached_table = rows.cached_table
         self.scan_index_chunk = rows.scan_index_chunk
         self.scan_index_rows = rows.scan_index_rows
         self.count = rows.count

@@ -53,6 +53,7 @@ class ReaderData(ReadOnlyData):
         self._on_log_gap = on_log_gap
         self.catalog: Catalog = rows.catalog
         self.states = rows.states
+        self.cached_table = rows.cached_table
         self.is_behind = False  # waiting for a new checkpoint; all queries are forwarded
         self._unreadable_after, self._unreadable_since_s = -1, 0.0
 

@@ -74,6 +74,7 @@ class NoRows:
         self.states = Machine(MemoryEngine()).store.states
         self.catalog.tables[1] = Table(1, "t", "d", "t", "id", {})
         self.replaced = self.get = self.get_many = self.scan_rows = self.scan_index_chunk = self.scan_index_rows = None
+        self.cached_table = None
         self.count = self.index_ready = self.index_progress = None
 
 
