@@ -108,5 +108,7 @@ nav:
   - Internals:
       - Contributing: CONTRIBUTING.md
       - Testing RewindDB: docs/testing.md
-      - Backup internals: docs/backup-internals.md
+      - Searches for bugs: docs/development/searches.md
+      - Benchmarks: docs/development/benchmarks.md
+      - Releases: docs/development/releases.md
       - Design notes and decisions: docs/decisions/README.md

@@ -1,4 +1,5 @@
-# The searches of `make explore IN=NAME`, which CONTRIBUTING.md describes. Options in ARGS override those here.
+# The searches of `make explore IN=NAME`, which docs/development/searches.md describes.
+# Options in ARGS override those here.
 INTEGRATION = -q -rfEs -n $$((3 * $(CORES))) --maxprocesses 24 --dist loadfile --no-loadscope-reorder
 
 search.seeds = HYPOTHESIS_PROFILE=explore $(BIN)/pytest tests -q -n $(CORES) --dist worksteal --timeout 1200 $(ARGS)
