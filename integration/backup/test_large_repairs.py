@@ -122,8 +122,7 @@ def test_repair_that_does_not_fit_leaves_the_history(start, tmp_path, kind):
         request = restore if kind == "restores" else {"query": newest_query(conn)}
         disk.fill_steadily(175_000_000)  # too little, even once the deleted rows have given up their space
 
-        plan, refusal = job(conn, kind, **request, dry_run=True)
-        assert "of disk space" in (plan["incomplete"][0] if kind == "restores" else refusal)
+        assert "of disk space" in job(conn, kind, **request, dry_run=True)[1]
         error = job(conn, kind, **request)[1]
         assert ("Nothing was written" if kind == "restores" else "would make the server delete history") in error
         assert "deleted the local history" not in server.output
