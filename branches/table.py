@@ -90,14 +90,14 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
             return None
         if change.old is not None:
             return _creation_row(
-                _wait(change, ensureDeferred(_update(change, branches, now_ms()))), server, change.env.data.catalog
+                _wait(change, ensureDeferred(_update(change, branches, now_ms()))), server, change.env.rows.catalog
             )
-        if is_proxy and not change.env.data.catalog.tables:
+        if is_proxy and not change.env.rows.catalog.tables:
             raise refuse(
                 "This server is a proxy (`driver.upstream`) and has no data to branch from. "
                 "Replicate the data with `rewinddb replicate` first."
             )
-        need_password = has_passwords(change.env.data.catalog)
+        need_password = has_passwords(change.env.rows.catalog)
         parsed = parse_request(change.key, change.new, now_ms(), keep_ms, need_password)
         creation = ensureDeferred(branches.create(parsed.request))
         try:
@@ -105,7 +105,7 @@ def branches_table(branches: BranchService, context: ServerContext) -> SystemTab
         except Interrupted:  # the client never learns of the branch, so drop it
             creation.addCallback(lambda made: None if made is None else ensureDeferred(branches.drop(change.key)))
             raise
-        return _creation_row(branch, server, change.env.data.catalog, parsed.password)
+        return _creation_row(branch, server, change.env.rows.catalog, parsed.password)
 
     per_member = PerMember(merge=_note_namesake, names_server=True, parent_key=_source_name)
     return SystemTable(BRANCHES, rows, write=write, key="name", admin_only=True, is_audited=True, per_member=per_member)

@@ -166,7 +166,7 @@ class OfflineWorld:
         while self._machine.build_step():  # a query can only be waiting for an index
             pass
         for table_id, index_id in unfinished_builds(self._machine.catalog):  # no leader is there to resume them
-            self.data.admin.finish_unique(table_id, index_id, env.query, lambda seconds: None, may_read=True)
+            self.data.writer.admin.finish_unique(table_id, index_id, env.query, lambda seconds: None, may_read=True)
 
     def data_at(self, env: Env, view: str) -> Any:
         raise ReqlOpFailedError(f"View `{view}` does not exist.")

@@ -170,4 +170,4 @@ def _without_grants(state: messages.ReplicaState) -> messages.ReplicaState:
 def _may_read(env: Env, state: messages.ReplicaState) -> bool:
     database, table = state.verdict.table.split(".", 1)
     past = HistoricalTable(database=state.database_id, table=state.id, database_name=database, table_name=table)
-    return all(has_historical_permission(env.data.catalog, env.user, one, past) for one in ("read", HISTORY))
+    return all(has_historical_permission(env.rows.catalog, env.user, one, past) for one in ("read", HISTORY))

@@ -5,6 +5,7 @@ Invariant: index functions are deterministic and see only the row, so every repl
 
 import json
 from functools import lru_cache
+from types import SimpleNamespace
 from typing import Any, Final
 
 from rewinddb.model.catalog import Index, Table
@@ -40,7 +41,7 @@ from rewinddb.reql.runtime.values import MAX_YIELDS_PER_ROW, Func, begin_row
 class DeterministicWorld:
     """A `World` without data, time or randomness, none of which deterministic terms use."""
 
-    data: Any = None
+    data: Any = SimpleNamespace(writer=None)
     system: Any = None
     feeds: Any = None
     http: Any = None

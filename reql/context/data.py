@@ -1,4 +1,9 @@
-"""The interface through which queries read and write stored data. `server/data` implements it."""
+"""The interfaces through which queries read and write stored data. `server/data` implements them.
+
+env.rows        QueryRows   the rows of the query's state; only this is replaced when the live rows change
+env.freshness   Freshness   when those rows may be read, and where they are in the log
+env.writer      Writer      writes and administration
+"""
 
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
@@ -148,14 +153,45 @@ class RetainedLog(Protocol):
         """
 
 
-class Data(RowReader, Protocol):
-    """The stored data. Reads see the applied state, and every write that was acknowledged before they began."""
+class QueryRows(RowReader, Protocol):
+    """The rows that a query reads. Its `catalog` is the live one, even if the rows are those of an earlier state."""
+
+    def cached_table(self, table_id: int) -> CachedTable | None:
+        """Lets a scan use the column cache. None unless the stored rows are all that `scan_rows` returns and does."""
+
+
+class Freshness(Protocol):
+    """Makes reads see the applied state, and every write that was acknowledged before they began."""
 
     @property
     def applied_index(self) -> int: ...
+
     @property
     def newest_soft(self) -> tuple[int, int]:
         """(log index, Raft term) of the newest soft write that was acknowledged; it may not be applied yet."""
+
+    @property
+    def retained(self) -> RetainedLog:
+        """Raises the error of a write if this data has no log."""
+
+    @property
+    def states(self) -> ReadStates: ...
+
+    def prepare_read(self, read_mode: str) -> None:
+        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
+
+    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
+        """Like `prepare_read`, for one row. Returns False if only other rows lack writes up to `newest_soft`."""
+
+    def can_read(self, log_index: int) -> bool:
+        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
+
+    def refer_to_leader(self) -> None:
+        """Raises NotLeader in a reader or a follower, whose indexes may become ready later than the leader's."""
+
+
+class Writer(Protocol):
+    """Changes the stored data. Where that is impossible, it is a `server.data.refused_writes.RefusedWrites`."""
 
     @property
     def admin(self) -> Administration:
@@ -166,17 +202,9 @@ class Data(RowReader, Protocol):
         """Raises likewise."""
 
     @property
-    def retained(self) -> RetainedLog:
-        """Raises likewise if it has no log."""
-
-    @property
     def reservations(self) -> RowReservations: ...
-    @property
-    def states(self) -> ReadStates: ...
-    def cached_table(self, table_id: int) -> CachedTable | None:
-        """Lets a scan use the column cache. None unless the stored rows are all that `scan_rows` returns and does."""
 
-    def run_atomically[T](self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically[T](self, execute: Callable[[WritableData], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)`, repeatedly after conflicts, and proposes all that it committed as one entry.
 
         `data` reads one state and its own writes. Returns the last result, and how to wait for the entry.
@@ -218,20 +246,19 @@ class Data(RowReader, Protocol):
     def change_catalog(self, change: CatalogChange, query: WritingQuery) -> Any:
         """Runs `change` exclusively of other catalog changes, commits its effects and returns its result."""
 
-    def prepare_read(self, read_mode: str) -> None:
-        """Waits until a read in this mode ("single", "majority", "outdated") may use the applied state."""
-
-    def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
-        """Like `prepare_read`, for one row. Returns False if only other rows lack writes up to `newest_soft`."""
-
-    def can_read(self, log_index: int) -> bool:
-        """Whether a "single" read that must see `log_index` can proceed without waiting. False if in doubt."""
-
-    def refer_to_leader(self) -> None:
-        """Raises NotLeader in a reader or a follower, whose indexes may become ready later than the leader's."""
-
     def can_write(self) -> bool:
         """Whether a write would be accepted now. It may still be rejected later."""
 
     def sync(self, table_id: int) -> None:
         """Returns when all acknowledged writes are on disk."""
+
+
+class Data(QueryRows, Freshness, Protocol):
+    """All that one source of data offers: the leader's, a follower's, a reader's, a snapshot or an atomic attempt."""
+
+    @property
+    def writer(self) -> Writer: ...
+
+
+class WritableData(Data, Writer, Protocol):
+    """That of the leader, or of an atomic attempt, which is its own writer."""

@@ -13,12 +13,12 @@ from rewinddb.model.clocks import MonotonicSeconds, WallSeconds
 from rewinddb.model.errors import Path, ReqlError
 from rewinddb.model.origin import QueryId
 from rewinddb.model.pacing import MaybeYield
-from rewinddb.reql.context.data import CatalogChange, Claim, Data
+from rewinddb.reql.context.data import CatalogChange, Claim, Data, Freshness, QueryRows
 from rewinddb.reql.context.disk import Disk
 from rewinddb.reql.context.failures import after_writes
 from rewinddb.reql.context.no_fibers import NoFiber
 from rewinddb.reql.context.permissions import ADMIN, PermissionsCache
-from rewinddb.reql.context.profile import TimedData
+from rewinddb.reql.context.profile import TimedRows, TimedWriter, untimed
 from rewinddb.reql.context.read_state import NEVER_YIELDS, ReadState
 from rewinddb.reql.context.responses import DoneCallback, Fibers, QueryAborted, Response
 from rewinddb.reql.context.trace import Trace
@@ -188,9 +188,9 @@ class Env:
         "call",
         "checks_text_size",
         "claim",
-        "data",
         "feeds",
         "fibers",
+        "freshness",
         "has_copies",
         "holds_write",
         "index_used",
@@ -211,6 +211,7 @@ class Env:
         "read_prepared",
         "resolved",
         "resources",
+        "rows",
         "rows_read",
         "shared_parts",
         "slots",
@@ -219,11 +220,15 @@ class Env:
         "user",
         "value_sets",
         "world",
+        "writer",
     )  # fmt: skip
 
     def __init__(self, world: World, fibers: Fibers, user: str, slot_count: int) -> None:
         self.world = world
-        self.data = world.data
+        data = world.data
+        self.rows: QueryRows = data
+        self.freshness: Freshness = data
+        self.writer = data.writer
         self.fibers = fibers
         self.user = user
         self.permissions = None if user == ADMIN else world.permissions.of(user)
@@ -302,9 +307,6 @@ class Env:
                 self._wait_for_soft_writes()
                 raise
             self._wait_for_soft_writes()
-            if self.promise is not None and self.query.entry:  # its sender would not know of the earlier writes
-                promise, self.promise = self.promise, None
-                self.fibers.wait_for(promise)
         except (Exception, QueryAborted) as failure:
             query = self.query
             if not (query.entry or query.has_acted or self.promise):
@@ -338,7 +340,22 @@ class Env:
 
     def move_to(self, past: PastData) -> None:
         """Makes the query read a past state, whose time is also that of `r.now()`."""
-        self.data, self._now = past
+        data, self._now = past
+        self.use(data)
+
+    def use(self, data: Data) -> None:
+        """Replaces the server's data, before the query's first read."""
+        self.rows = self.freshness = data
+        self.writer = data.writer
+
+    def begin_profile(self, trace: Trace) -> None:
+        self.profile = trace
+        self.rows, self.writer = TimedRows(self.rows, trace), TimedWriter(self.writer, self.rows, trace)
+
+    def end_profile(self, trace: Trace) -> None:
+        """Stops timing, since the trace is sent with the first batch."""
+        trace.is_sent = True
+        self.rows, self.writer = untimed(self.rows), cast(TimedWriter, self.writer).untimed
 
     def note_time(self) -> None:
         """Gives the query a timestamp that is exact as a recovery target."""
@@ -358,9 +375,9 @@ class Env:
         return fibers.pace if isinstance(fibers, NoFiber) else fibers.maybe_yield
 
     def change_catalog(self, change: CatalogChange) -> Any:
-        """See `Data.change_catalog`. The query's later terms see what its names stand for after the change."""
+        """See `Writer.change_catalog`. The query's later terms see what its names stand for after the change."""
         try:
-            return self.data.change_catalog(change, self.query)
+            return self.writer.change_catalog(change, self.query)
         finally:
             self.resolved.clear()
 
@@ -369,13 +386,13 @@ class Env:
         """The catalog of the query's state. It can read only what both this and the live one have."""
         state = self.state
         if state is None or state is NEVER_YIELDS or state.rows is None:
-            return self.data.catalog
+            return self.rows.catalog
         return cast(Catalog, state.rows.catalog)
 
     def prepare_read(self) -> None:
         """Waits until this server may answer in the query's read mode."""
         if not self.read_prepared:
-            self.data.prepare_read(self.read_mode)
+            self.freshness.prepare_read(self.read_mode)
             self.read_prepared = True
 
     def prepare_rows(self) -> ReadState:
@@ -392,25 +409,25 @@ class Env:
         The query's state is then the future one after those writes, which has the same version of this row.
         """
         if not self.read_prepared:
-            self.read_prepared = self.data.prepare_get(self.read_mode, table_id, key)
+            self.read_prepared = self.freshness.prepare_get(self.read_mode, table_id, key)
         if self.state is None:
-            self.state = ReadState(self) if self.read_prepared else ReadState(self, self.data.newest_soft[0])
+            self.state = ReadState(self) if self.read_prepared else ReadState(self, self.freshness.newest_soft[0])
 
     def begin_state(self, log_index: int) -> None:
         """Makes it read a state that another query has prepared. Raises LookupError unless that is held."""
         self.state, self.read_prepared = ReadState(self, log_index), True
-        self.read_from(self.state.data)
+        self.read_from(self.state.visible)
 
     def end_state(self) -> None:
         """Lets the query's next read begin a new state."""
         state, self.state = self.state, None
         if state is not None:
             state.close()
-            if state.data is not state.live:
+            if state.visible is not state.live:
                 self.read_from(state.live)
 
-    def read_from(self, data: Data) -> None:
-        self.data = data if self.profile is None or self.profile.is_sent else TimedData(data, self.profile)
+    def read_from(self, rows: QueryRows) -> None:
+        self.rows = rows if self.profile is None or self.profile.is_sent else TimedRows(rows, self.profile)
 
 
 NO_ENV: Final = cast(Env, None)

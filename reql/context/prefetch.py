@@ -25,7 +25,7 @@ class NeedsDisk(Overloaded):
 
 
 def prefetch_rows(env: Env, table: Table, keys: Sequence[bytes]) -> None:
-    """Prefetches rows for `env.data.get` or `get_many`."""
+    """Prefetches rows for `env.rows.get` or `get_many`."""
     if _reads_live_files(env):
         rows = None if env.state is None or env.state is NEVER_YIELDS else env.state.rows
         is_view = env.records_reads or (rows is not None and not rows.uses_cache)

@@ -1,7 +1,7 @@
 """Query profiles: the task tree with timings that the `profile` option returns (rdb_protocol/profile.cc).
 
 Other queries pay nothing for this. A profiled query is compiled separately, with a timer around each term, and accesses
-data through `TimedData`. Terms inside functions are not timed, since they may run for every row, but their reads and
+data through `TimedRows`. Terms inside functions are not timed, since they may run for every row, but their reads and
 writes are. Besides RethinkDB's keys, a read task has `table`, `index` and `rows`.
 """
 
@@ -9,10 +9,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final, NoReturn, cast
 
+from rewinddb.model.column_blocks import no_cached_table
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context.commit import JobEffects, RowBatch, WriteDeclined
-from rewinddb.reql.context.data import Data
-from rewinddb.reql.context.forwarding_data import ForwardingData
+from rewinddb.reql.context.data import QueryRows, RowReader, Writer
 from rewinddb.reql.context.trace import Trace
 from rewinddb.reql.syntax.ids import Term
 from rewinddb.reql.syntax.nodes import MISSING, Node
@@ -72,22 +72,12 @@ class _TimedBatch(RowBatch):
         self.commit(durability)
 
 
-class TimedData(ForwardingData):
-    """Wraps `Data` and times its row reads and writes."""
+class _Timer:
+    """Records reads and writes in a trace, under the names that their tables and indexes have in `rows.catalog`."""
 
-    def __init__(self, data: Data, trace: Trace) -> None:
-        super().__init__(data)
-        self.untimed = data
+    def __init__(self, rows: RowReader, trace: Trace) -> None:
+        self._rows = rows
         self._trace = trace
-        self.get = self._timed(READ, data.get, lambda row: row is not None)
-        self.get_pending = self._timed(READ, data.get_pending, lambda row: row is not None)
-        self.get_many = self._timed(READ, data.get_many, _count_found)
-        self.get_pending_many = self._timed(READ, data.get_pending_many, _count_found)
-        self.scan_rows = self._timed(SCAN, data.scan_rows, lambda found: len(found[0]))
-        self.scan_index_chunk = self._timed(INDEX_SCAN, data.scan_index_chunk, lambda found: len(found[0]))
-        self.scan_index_rows = self._timed(INDEX_SCAN, data.scan_index_rows, lambda found: len(found[0]))
-        self.writing = self._writing
-        self.write_row = _decline
 
     def _timed[**P, T](self, description: str, read: Callable[P, T], count: Callable[[T], int]) -> Callable[P, T]:
         """`read` takes the ID of a table first, or that of an index for an index scan."""
@@ -102,28 +92,57 @@ class TimedData(ForwardingData):
 
         return timed
 
-    def _writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
-        return _TimedBatch(self._data.writing(table_id, query, prepare), partial(self._write, table_id))
-
     def _write(self, table_id: int, rows: int, commit: Callable[[], None]) -> None:
         self._trace.access(WRITE, self._table(table_id), None, commit)[1]["rows"] += rows
 
     def _index(self, index_id: int) -> tuple[str, str | None]:
         """Returns the names of an index's table and of the index. If it was dropped, the read reports that."""
-        for table in self._data.catalog.tables.values():
+        for table in self._rows.catalog.tables.values():
             for index in table.indexes.values():
                 if index.index_id == index_id:
                     return self._table(table.table_id), index.name
         return "", None
 
     def _table(self, table_id: int) -> str:
-        catalog = self._data.catalog
+        catalog = self._rows.catalog
         table = catalog.tables.get(table_id)
         return "" if table is None else f"{catalog.databases_by_uuid[table.database].name}.{table.name}"
 
 
-def untimed(data: Data) -> Data:
-    return data.untimed if isinstance(data, TimedData) else data
+class TimedRows(_Timer):
+    """Times the reads of rows. It has no column cache, which would bypass `scan_rows`."""
+
+    def __init__(self, rows: QueryRows, trace: Trace) -> None:
+        super().__init__(rows, trace)
+        self.untimed = rows
+        self.catalog, self.count, self.cached_table = rows.catalog, rows.count, no_cached_table
+        self.index_ready, self.index_progress = rows.index_ready, rows.index_progress
+        self.get = self._timed(READ, rows.get, lambda row: row is not None)
+        self.get_many = self._timed(READ, rows.get_many, _count_found)
+        self.scan_rows = self._timed(SCAN, rows.scan_rows, lambda found: len(found[0]))
+        self.scan_index_chunk = self._timed(INDEX_SCAN, rows.scan_index_chunk, lambda found: len(found[0]))
+        self.scan_index_rows = self._timed(INDEX_SCAN, rows.scan_index_rows, lambda found: len(found[0]))
+
+
+class TimedWriter(_Timer):
+    """Times the writes of rows, and the reads of their current versions."""
+
+    def __init__(self, writer: Writer, rows: RowReader, trace: Trace) -> None:
+        super().__init__(rows, trace)
+        self.untimed = writer
+        self.get_pending = self._timed(READ, writer.get_pending, lambda row: row is not None)
+        self.get_pending_many = self._timed(READ, writer.get_pending_many, _count_found)
+        self.write_row = _decline
+
+    def writing(self, table_id: int, query: WritingQuery, prepare: Callable[[], object] | None = None) -> RowBatch:
+        return _TimedBatch(self.untimed.writing(table_id, query, prepare), partial(self._write, table_id))
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.untimed, name)
+
+
+def untimed(rows: QueryRows) -> QueryRows:
+    return rows.untimed if isinstance(rows, TimedRows) else rows
 
 
 def _count_found(rows: list[bytes | None]) -> int:

@@ -29,7 +29,7 @@ from rewinddb.reql.context.env import Env, World
 from rewinddb.reql.context.historical_permissions import HistoricalPermissions
 from rewinddb.reql.context.idle_cursors import IDLE_CURSORS, Pause
 from rewinddb.reql.context.noreply_order import UnappliedWrites, connection_of
-from rewinddb.reql.context.profile import STREAM, describe, is_profile_requested, untimed
+from rewinddb.reql.context.profile import STREAM, describe, is_profile_requested
 from rewinddb.reql.context.query_stats import SAMPLE_MASK, Call, Entry, rows_in
 from rewinddb.reql.context.read_state import ReadState
 from rewinddb.reql.context.responses import (
@@ -303,7 +303,7 @@ class ReqlEvaluator:
         else:
             shape, parameters = self._compiled(body, context)
         if shape.follows_noreply and shape.reads_applied_rows and connection_of(context) in self._unapplied.counts:
-            self._world.data.confirm()
+            self._world.data.writer.confirm()
         context.fiber_writes += shape.writes
         answer = self._run(shape, parameters, context, parts)
         if isinstance(answer, DeferredResponse):
@@ -325,7 +325,7 @@ class ReqlEvaluator:
         """Runs a point get, short read or single-row write without a fiber if possible; see `Evaluator`."""
         if len(body) <= MAX_CACHED_QUERY_BYTES:
             parsed = self._cache.get(body) or self._find_compiled(body)
-        elif len(body) < MAX_INLINE_QUERY_BYTES and may_write_one_row(body) and self._world.data.can_write():
+        elif len(body) < MAX_INLINE_QUERY_BYTES and may_write_one_row(body) and self._world.data.writer.can_write():
             parsed = self._find_compiled(body)
         else:
             return None
@@ -386,7 +386,7 @@ class ReqlEvaluator:
             query = WritingQuery(*query.client, query.text, parameters.tags)
         if key is not None:
             try:
-                claim = world.data.receipts.claim_new(query.client[0], key, query_digest(key, shape.db_name))
+                claim = world.data.writer.receipts.claim_new(query.client[0], key, query_digest(key, shape.db_name))
             except ReqlError, RewindError:
                 return None  # `run` reports it
             if claim is None:
@@ -396,7 +396,7 @@ class ReqlEvaluator:
             return write_inline(shape.write, world, query, parameters, shape.slot_count, stats, claim)
         finally:
             if claim is not None:
-                world.data.receipts.end()
+                world.data.writer.receipts.end()
 
     def _queries_of(self, context: QueryContext) -> dict[str, WritingQuery]:
         """Returns a client's write origins by query text. All connections of the client share them."""
@@ -519,7 +519,7 @@ class ReqlEvaluator:
         self, shape: CompiledQuery, parameters: list[Any], context: QueryContext, call: Call, key: RequestKey
     ) -> Response | DeferredResponse:
         """Runs a write unless its idempotency key was used before."""
-        receipts, digest = self._world.data.receipts, query_digest(key, shape.db_name)
+        receipts, digest = self._world.data.writer.receipts, query_digest(key, shape.db_name)
         claim = receipts.claim(context.user, key, digest)
         if isinstance(claim, Receipt):
             return response_of_repeat(claim, digest, is_profiled=shape.is_profiled)
@@ -542,7 +542,8 @@ class ReqlEvaluator:
         if shape.is_atomic:
             if attempt is None:
                 return self._run_atomically(shape, parameters, context, call, claim)
-            env.data, env.is_atomic = attempt, True
+            env.use(attempt)
+            env.is_atomic = True
         env.params, env.call = parameters, call
         if shape.writes:
             env.query = query = ClientQuery(*context.client, shape.texts.of(parameters))
@@ -591,7 +592,7 @@ class ReqlEvaluator:
     ) -> Response | DeferredResponse:
         """Its scans are not divided, because other processes cannot read its snapshot."""
         execute = partial(self._execute, shape, parameters, context, call, None, claim)
-        answer, commit = self._world.data.run_atomically(execute, may_write=True)
+        answer, commit = self._world.data.writer.run_atomically(execute, may_write=True)
         assert isinstance(answer, Response)
         if commit is not None:
             if context.accepts_deferred:
@@ -601,13 +602,13 @@ class ReqlEvaluator:
 
     def _run_profiled(self, env: Env, root: Node, context: QueryContext) -> Response:
         """Runs a query and records its profile up to the first batch."""
-        env.profile = trace = Trace(self._world.now_s)
-        env.read_from(env.data)
+        trace = Trace(self._world.now_s)
+        env.begin_profile(trace)
         with trace.task(describe(root)):
             value = root.run(env)
         with trace.task(STREAM) if value.__class__ not in DATUM_TYPES and is_sequence(value) else nullcontext():
             answer = self.answer(env, value, context.returns_empty_batches)
-        env.data, trace.is_sent = untimed(env.data), True
+        env.end_profile(trace)
         answer.profile = orjson.dumps(trace.tasks)
         return answer
 
@@ -643,15 +644,15 @@ class ReqlEvaluator:
                 env.batch_error = error
         env.end_state()
         if "view" in options:
-            env.data = self._world.data_at(env, as_string(env, options["view"]))
+            env.use(self._world.data_at(env, as_string(env, options["view"])))
         if "at" in options:
             env.move_to(self._world.past_data(env, options["at"]))
             if env.read_mode == "single" and self._world.data.catalog.derived(replaced_cluster):
                 env.read_mode = "outdated"  # its own past is right, and a rescue of its last writes reads it
         env.resolved.clear()  # the options were evaluated in the present
-        if env.permissions is not None and env.data is not self._world.data and not env.is_atomic:
-            log_index = env.data.applied_index if "at" in options else None
-            env.permissions = HistoricalPermissions(self._world, env.user, env.data.catalog, log_index)
+        if env.permissions is not None and env.freshness is not self._world.data and not env.is_atomic:
+            log_index = env.freshness.applied_index if "at" in options else None
+            env.permissions = HistoricalPermissions(self._world, env.user, env.rows.catalog, log_index)
 
     def answer(self, env: Env, value: Any, returns_empty_batches: bool = False) -> Response:
         """The response for a term's value (query_cache_t::ref_t::run and serve)."""

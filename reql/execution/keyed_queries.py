@@ -100,7 +100,8 @@ def _log_receipt(env: Env, claim: Claim, receipt: Receipt, *, may_defer: bool) -
     claim.finish(receipt)
     if env.is_atomic:  # its one entry follows
         return
-    applied = env.world.data.receipts.append_alone() if held is None else held.promise()
+    may_defer &= claim.query_id is None  # the response's sender would not know of earlier writes
+    applied = env.world.data.writer.receipts.append_alone() if held is None else held.promise()
     if may_defer:
         env.promise = applied
     elif applied is not None:

@@ -115,8 +115,8 @@ def _run(
     root: Node, tables: list[Node], env: Env, stats: Entry | Call, texts: ShapeTexts | None, wait_count: int
 ) -> bytes | DeferredRead | None:
     """`stats` is a `Call` once the query has waited, since it is then timed."""
-    data = env.data
-    if not data.can_read(data.newest_soft[0]):
+    freshness = env.freshness
+    if not freshness.can_read(freshness.newest_soft[0]):
         return None
     CHECK_JSON_SIZE.set(env.checks_text_size)
     counts: list[tuple[TableCounters, int]] = []

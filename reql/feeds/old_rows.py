@@ -36,7 +36,7 @@ class OldRows:
     def __init__(self, env: Env, table_id: int, first: int) -> None:
         self._env = env
         self._table_id = table_id
-        self._replaced_from, self._replaced = env.data.retained.replaced(table_id, first)
+        self._replaced_from, self._replaced = env.freshness.retained.replaced(table_id, first)
         self._unreadable: set[int] = set()  # log indexes whose state is not in the history
         self._restart(first - 1)
 
@@ -89,14 +89,14 @@ class OldRows:
         high = self._search_log(missing, self._base)
         self._read_state(missing, high)
         self._read_state(missing, self._base)
-        while missing and high >= self._env.data.retained.replay_first_index():
+        while missing and high >= self._env.freshness.retained.replay_first_index():
             high = self._search_log(missing, high)
         if not high:
             self._read_state(missing, high)
 
     def _search_log(self, missing: set[bytes], high: int) -> int:
         """Takes rows from the range of the log that ends at `high`. Returns the index before that range."""
-        low = max(self._env.data.retained.replay_first_index(), high - (high - 1) % SEARCH_ENTRIES)
+        low = max(self._env.freshness.retained.replay_first_index(), high - (high - 1) % SEARCH_ENTRIES)
         if not missing or low > high:
             return high
         entries = row_writes(self._env, self._table_id, low, high)

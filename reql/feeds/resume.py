@@ -56,11 +56,11 @@ def check_position(env: Env, table: Table, position: Position, part: Part | None
         raise _replaced(table)
     progress = part.progress
     if progress != INITIALIZING:
-        database = env.data.catalog.database_name(table)
+        database = env.rows.catalog.database_name(table)
         require_past(env, HistoricalTable(table.database, database, table.uuid, table.name), progress.log_index)
     # An undropped table may have its old ID. The feed would miss the changes of any table that had the name meanwhile.
     if progress != INITIALIZING and any(
-        progress.log_index <= one.after for one in record_of(env.data.catalog, table).revivals
+        progress.log_index <= one.after for one in record_of(env.rows.catalog, table).revivals
     ):
         raise _replaced(table)
     check_replayable(env, position, progress, until, needs_old_rows=True)
@@ -82,7 +82,7 @@ def require_past(env: Env, table: HistoricalTable, log_index: int) -> None:
     """Refuses a position from before the user could read a table."""
     try:
         if env.permissions is not None:
-            require_readable_at(env.data.catalog, env.user, table, log_index)
+            require_readable_at(env.rows.catalog, env.user, table, log_index)
     except ReqlPermissionError as error:
         raise refusal(error.message.rstrip("."), ReqlPermissionError) from None
 
@@ -113,8 +113,8 @@ def check_replayable(env: Env, position: Position, progress: Progress, until: in
         )
     is_listed = _is_listed(env, position)
     is_inherited = is_listed and hub_of(env).stretches.is_inherited(progress.log_index)
-    if needs_old_rows or progress.next_entry < env.data.retained.replay_first_index():
-        env.data.retained.prepare_replay(progress.next_entry, is_inherited)
+    if needs_old_rows or progress.next_entry < env.freshness.retained.replay_first_index():
+        env.freshness.retained.prepare_replay(progress.next_entry, is_inherited)
     check_retained(env, progress.next_entry)
     # A log index alone cannot show that the server has lost entries and written others:
     #
@@ -148,7 +148,7 @@ def check_erased_keys(env: Env, names: Mapping[int, str], after: Progress, until
 
 def _knows_erased_keys(env: Env, table_id: int, first: int, until: int) -> bool:
     """Entries from a vault hide even the keys of erased rows. An erasure's own entry names only those that it found."""
-    listed = ERASURE_LIST.all(env.data.catalog).values()
+    listed = ERASURE_LIST.all(env.rows.catalog).values()
     erasures = [one for one in listed if one.log_index >= first and table_id in dict(one.tables)]
     #     position ── delete of row 7 ── erasure of row 7
     #
@@ -235,7 +235,7 @@ def _batches(
 
 def erasure_list(env: Env) -> Callable[[], ErasureList]:
     """Returns a function that returns the current list, which may grow while a slow client reads."""
-    catalog = env.data.catalog
+    catalog = env.rows.catalog
     # The list only grows, so its length serves as its version.
     of_length = lru_cache(maxsize=1)(lambda length: ErasureList(ERASURE_LIST.all(catalog).values()))
     return lambda: of_length(len(catalog.documents(ERASURE_LIST.name)))

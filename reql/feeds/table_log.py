@@ -23,7 +23,7 @@ class RowWrite(NamedTuple):
 
 def check_retained(env: Env, log_index: int) -> None:
     """Raises ReqlOpFailedError if the log begins after an entry."""
-    log = env.data.retained
+    log = env.freshness.retained
     if log_index < log.log_first_index() and log_index < (first := log.replay_first_index()):
         raise refusal(f"it needs log entry {log_index}, but this server keeps the log only from entry {first} on")
 
@@ -54,7 +54,7 @@ def entry_effects(env: Env, table_ids: Collection[int], low: int, high: int) -> 
     """Yields (log index, effects) for the entries from `low` to `high`, without the packed rows of other tables."""
     while low <= high:
         check_retained(env, low)  # the log may be trimmed while a slow client reads
-        entries = env.data.retained.replay_log(low, high, CHUNK_ENTRIES, CHUNK_BYTES, table_ids)
+        entries = env.freshness.retained.replay_log(low, high, CHUNK_ENTRIES, CHUNK_BYTES, table_ids)
         for log_index, payload in entries:
             yield log_index, decode_for_tables(payload, table_ids).effects if payload else []
             env.maybe_yield()

@@ -20,4 +20,4 @@ class DependencyRecorder(Protocol):
 
 def recorder(env: Env) -> DependencyRecorder:
     """The query must be live."""
-    return cast(DependencyRecorder, env.data)
+    return cast(DependencyRecorder, env.freshness)

@@ -5,7 +5,7 @@ from typing import Any, Final
 
 from rewinddb.model.catalog import Index
 from rewinddb.model.key_splits import Range
-from rewinddb.reql.context.data import Data
+from rewinddb.reql.context.data import RowReader
 from rewinddb.reql.context.env import Env
 from rewinddb.reql.context.prefetch import prefetch_rows
 from rewinddb.reql.context.profile import untimed
@@ -45,7 +45,7 @@ class IndexState:
         if self._is_cold or self._work >= CHUNK_ENTRIES:
             self._yield()
             self._source.prefetch(self._env, index.index_id, keys, limit, reverse)
-        data = estimation_data(self._env) if self._is_estimate else self._env.data
+        data = estimation_data(self._env) if self._is_estimate else self._env.rows
         found = data.scan_index_chunk(index.index_id, *keys, limit, reverse)
         self._work += ENTRIES_PER_SEEK + len(found[0])
         return found
@@ -56,7 +56,7 @@ class IndexState:
             self._yield()
         if self._is_cold:
             prefetch_rows(self._env, self._source.table, keys)
-        rows: list[Any] = self._env.data.get_many(self._source.table.table_id, keys)
+        rows: list[Any] = self._env.rows.get_many(self._source.table.table_id, keys)
         found: dict[bytes, bytes] = dict(compress(zip(keys, rows, strict=True), rows))
         self._source.count_chunk(self._env, list(found.values()))
         self._work += len(keys) * CHUNK_ENTRIES // self._source.traffic.chunk_rows
@@ -89,6 +89,6 @@ class IndexState:
         self._env.maybe_yield()
 
 
-def estimation_data(env: Env) -> Data:
+def estimation_data(env: Env) -> RowReader:
     """The data for reads that only guide a choice. They are neither profiled nor a cause of conflicts."""
-    return env.world.data if env.records_reads else untimed(env.data)
+    return env.world.data if env.records_reads else untimed(env.rows)

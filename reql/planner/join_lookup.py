@@ -98,7 +98,7 @@ class JoinLookup:
         )
         try:
             omitted = self._with_keys(plan, {subject: failing}).paths[0].omitted
-            return any(self._env.data.scan_index_chunk(index.index_id, *entries, 1)[0] for entries in omitted)
+            return any(self._env.rows.scan_index_chunk(index.index_id, *entries, 1)[0] for entries in omitted)
         except ReqlOpFailedError:  # the omitted rows are unknown
             return True
 

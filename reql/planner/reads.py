@@ -77,7 +77,7 @@ class KeyList(PlannedRead):
             prefetch_rows(env, table, keys)
         rows: list[bytes] = []
         for at in range(0, len(keys), CACHED_KEYS):
-            rows += filter(None, env.data.get_many(table.table_id, keys[at : at + CACHED_KEYS]))
+            rows += filter(None, env.rows.get_many(table.table_id, keys[at : at + CACHED_KEYS]))
         self._source.count_chunk(env, rows)
         return rows
 
@@ -121,7 +121,7 @@ class OneKeyRead(PlannedRead):
         low = key if keys[0] == ALL_KEYS[0] else key + keys[0]
         high = end if keys[1] == ALL_KEYS[1] else key + keys[1]
         source.prefetch(env, index.index_id, (low, high), limit, reverse, with_rows=True)
-        rows, count, last = env.data.scan_index_rows(index.index_id, source.table.table_id, low, high, limit, reverse)
+        rows, count, last = env.rows.scan_index_rows(index.index_id, source.table.table_id, low, high, limit, reverse)
         self._lookups += count
         source.count_chunk(env, rows)
         self._plan.report(env, source)
@@ -253,7 +253,7 @@ class FirstRowsRead(PlannedRead):
         chunk = None if inner is None or inner.is_abandoned else inner.chunk(env, keys, limit, reverse)
         if chunk is None:
             source.prefetch(env, 0, keys, limit, reverse)
-            chunk = env.data.scan_rows(source.table.table_id, *keys, limit, reverse)
+            chunk = env.rows.scan_rows(source.table.table_id, *keys, limit, reverse)
             source.count_chunk(env, chunk[0])
         rows = self._keep(chunk[0])[: self._missing]
         self._missing -= len(rows)

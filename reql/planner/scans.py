@@ -189,6 +189,6 @@ def ready_plans(env: Env, plans: list[Plan]) -> list[Plan]:
 
 def _is_ready(env: Env, index: Index | None) -> bool:
     try:
-        return index is None or env.data.index_ready(index.index_id)
+        return index is None or env.rows.index_ready(index.index_id)
     except NotLeader:  # it may be ready elsewhere, but a scan here gives the same rows
         return False

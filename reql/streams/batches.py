@@ -172,7 +172,7 @@ class ResponseBatch:
 
     def part(self, env: Env) -> ResponseBatch | None:
         if self._is_parallelizable is None:
-            rows = 0 if self._stream is None else env.data.count(self._stream.scan.scan_id[0])
+            rows = 0 if self._stream is None else env.rows.count(self._stream.scan.scan_id[0])
             self._is_parallelizable = (
                 rows <= MAX_PARALLEL_SCAN_ROWS and self._size * SPARSE_BATCH_DIVISOR <= self._limits[1]
             )

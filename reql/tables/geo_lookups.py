@@ -63,7 +63,7 @@ class _Candidates:
                 self._source.prepare_read(env)
                 limit = self._source.traffic.chunk_rows
                 self._source.prefetch(env, self._index_id, (low, high), limit, with_rows=True)
-                entries, keys = env.data.scan_index_chunk(self._index_id, low, high, limit)
+                entries, keys = env.rows.scan_index_chunk(self._index_id, low, high, limit)
                 fresh = self._fresh(entries, keys)
                 yield list(filter(None, self._source.read_rows(env, fresh))) if fresh else []
                 if len(entries) < limit:

@@ -293,7 +293,7 @@ class RowWriter:
         self._pending: dict[bytes, bytes | None] = {}  # its rows
         self._fibers = env.fibers  # `env` has a stand-in while a batch is open
         self._limit = TimeLimit(env.world.seconds)  # that stand-in
-        self._reserved = env.data.reservations.rows
+        self._reserved = env.writer.reservations.rows
         self._ahead: dict[bytes, bytes | None] = {}  # prefetched rows; cleared at every flush
         self._erased: ErasedKeys | None = None  # see `RowBatch.erased`
         self._has_read = False  # outside a batch, since the last flush
@@ -314,7 +314,7 @@ class RowWriter:
         if self._disk.is_slow:
             self._prefetch_row(key)
         self._begin()
-        text = self._env.data.get_pending(self._table_id, key)
+        text = self._env.writer.get_pending(self._table_id, key)
         self._end_batch()
         self._has_read = True
         return text
@@ -335,14 +335,14 @@ class RowWriter:
         self._stats.was_used = self._runs_functions = True
         if self._reserved and (self._table_id, key) in self._reserved:
             self._leave_batch()
-            self._env.data.reservations.wait_until_writable((self._table_id, key), self._env.fibers.wait_for)
+            self._env.writer.reservations.wait_until_writable((self._table_id, key), self._env.fibers.wait_for)
         if key not in self._ahead and self._disk.is_slow:
             self._prefetch_row(key)
         if self._batch is None:
             self._begin()
         env = self._env
         old_text = (
-            self._old_text(key) if key in self._pending or self._ahead else env.data.get_pending(self._table_id, key)
+            self._old_text(key) if key in self._pending or self._ahead else env.writer.get_pending(self._table_id, key)
         )
         if env.may_be_slow_per_row or (old_text and len(old_text) > LARGE_ROW_BYTES):
             self._write_yielding(key, update, selected)
@@ -361,7 +361,7 @@ class RowWriter:
         """Computes a row outside a batch, where the fiber may yield. Other writers of the row wait meanwhile."""
         env = self._env
         self._leave_batch()
-        with env.data.reservations.holding((self._table_id, key), env.fibers.wait_for):
+        with env.writer.reservations.holding((self._table_id, key), env.fibers.wait_for):
             while True:
                 old_text = self.read(key)
                 began_s = env.world.seconds()
@@ -378,7 +378,7 @@ class RowWriter:
         self._env.fibers.maybe_yield()
         hook = self._hook
         self._begin()
-        return self._hook == hook and self._env.data.get_pending(self._table_id, key) == old_text
+        return self._hook == hook and self._env.writer.get_pending(self._table_id, key) == old_text
 
     def _attempt(self, key: bytes, update: RowUpdate, old_text: bytes | None, hook: Func | None) -> bool:
         """Computes a row, and adds it to the batch. Returns False if it has to be read and computed again."""
@@ -452,7 +452,7 @@ class RowWriter:
         """Opens a batch and disables fiber switches."""
         env = self._env
         try:
-            batch = env.data.writing(self._table_id, env.query)
+            batch = env.writer.writing(self._table_id, env.query)
         except TableDropped:
             name = f"{self._source.db_name}.{self._source.table.name}"
             raise ReqlOpFailedError(f"Table `{name}` was dropped or replaced during the query.") from None
@@ -496,7 +496,7 @@ class RowWriter:
     def _prefetch_entries(self, changes: list[RowChange]) -> None:
         """Waits for what the check of unique indexes reads, after committing or abandoning the open batch."""
         self._leave_batch()
-        if self._table_id in self._env.data.catalog.tables:
+        if self._table_id in self._env.rows.catalog.tables:
             wait_for_load(self._env, plan_unique(self._env, self._source.table, changes))
         self._checked = {key for key, _, _ in changes}
 
@@ -515,7 +515,7 @@ class RowWriter:
             return self._pending[key]
         if self._ahead and key in self._ahead:
             return self._ahead[key]
-        text: bytes | None = self._env.data.get_pending(self._table_id, key)
+        text: bytes | None = self._env.writer.get_pending(self._table_id, key)
         return text
 
     @property
@@ -527,7 +527,7 @@ class RowWriter:
         """Reads the rows for the next writes in one call."""
         if self._batch is None:
             self._begin()
-        self._ahead = dict(zip(keys, self._env.data.get_pending_many(self._table_id, keys), strict=True))
+        self._ahead = dict(zip(keys, self._env.writer.get_pending_many(self._table_id, keys), strict=True))
 
     def insert_new(self, key: bytes, row: dict[str, Any] | bytes) -> bool:
         """Fast path of `write` for a new row. Returns False if the key exists, or the write has to wait or yield.
@@ -613,21 +613,25 @@ class RowWriter:
         if batch.effects:
             self._source.traffic.written += len(batch.effects)
             if is_last and env.may_defer_response:
-                env.promise = batch.promise(self._durability)
+                has_written, applied = env.query.entry, batch.promise(self._durability)
+                if applied is not None and has_written:  # the response's sender would not know of the earlier writes
+                    env.fibers.wait_for(applied)
+                else:
+                    env.promise = applied
             elif is_last and env.holds_write:
                 HeldWrite(env, batch, self._durability, env.world.cpu_seconds)
             else:
                 batch.commit(self._durability)
                 env.fibers.maybe_yield()  # a soft commit may not have waited
         else:
-            env.data.confirm()
+            env.writer.confirm()
             if not is_last:
                 env.fibers.maybe_yield()  # nor need that have waited
 
 
 def _cached_hook(env: Env, table_id: int, hook: dict[str, Any]) -> Func:
     """Returns the compiled form of a table's hook, which may be in the log and not yet in the catalog."""
-    cache: dict[int, tuple[dict[str, Any], Func]] = env.data.catalog.compiled_hooks
+    cache: dict[int, tuple[dict[str, Any], Func]] = env.rows.catalog.compiled_hooks
     if table_id not in cache or cache[table_id][0] is not hook:
         cache[table_id] = hook, _compile_hook(hook)
     return cache[table_id][1]

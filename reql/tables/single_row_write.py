@@ -117,7 +117,7 @@ def insert_runner(node: Node) -> Run:
             key = primary_key_bytes(row[source.primary_key])
             if env.world.disk.is_slow:
                 _require_cached(plan_old_rows(env, source.table, (key,)))
-            if env.data.get_pending(table_id, key) is not None:
+            if env.writer.get_pending(table_id, key) is not None:
                 return None
             text = stored_text(row, _give_up)
         except ReqlError, NeedsYield:
@@ -172,7 +172,7 @@ def change_runner(node: Node, rule_of: Callable[[Any], Callable[[Any], Any]]) ->
             key = primary_key_bytes(row_key)
             if env.world.disk.is_slow:
                 _require_cached(plan_old_rows(env, source.table, (key,)))
-            old_text = env.data.get_pending(table_id, key)
+            old_text = env.writer.get_pending(table_id, key)
             if old_text is None or len(old_text) > LARGE_ROW_BYTES:
                 return None
             if len(old_text) >= MIN_LAZY_BYTES and (
@@ -257,7 +257,7 @@ def _durability(node: Node) -> Any:
 def _receipt(env: Env, claim: Claim, table_id: int, result: dict[str, Any]) -> Receipt:
     if (response := _RESPONSES.get(id(result))) is not None:
         return Receipt(claim.digest, State.ATOM, response.items[0])
-    erasures = erasure_count(env.data.catalog, (table_id,))  # the result has the row's key
+    erasures = erasure_count(env.rows.catalog, (table_id,))  # the result has the row's key
     return Receipt(claim.digest, State.ATOM, d.dumps(result), (table_id,), erasures)
 
 
@@ -270,7 +270,7 @@ def _commit(
         return False
     if env.claim is not None:
         env.claim.finish(_receipt(env, env.claim, table.table_id, result))
-    if (reserved := env.data.reservations.rows) and (table.table_id, key) in reserved:
+    if (reserved := env.writer.reservations.rows) and (table.table_id, key) in reserved:
         return False
     if env.world.disk.is_slow:
         _require_cached(plan_unique(env, table, ((key, old, new),)))
@@ -278,7 +278,7 @@ def _commit(
     if env.state is not None:  # applying the write would pin it
         env.end_state()
     try:
-        env.promise = env.data.write_row(table.table_id, key, old, new, durability, env.query, env.may_defer_response)
+        env.promise = env.writer.write_row(table.table_id, key, old, new, durability, env.query, env.may_defer_response)
     except WriteDeclined:
         return False
     source.traffic.written += 1

@@ -81,7 +81,7 @@ class StoredTable:
             require_current_rows(env)
         self.traffic.read += 1
         env.rows_read += 1
-        row: bytes | None = env.data.get(table_id, encoded)
+        row: bytes | None = env.rows.get(table_id, encoded)
         return row
 
     def get_many(self, env: Env, keys: Sequence[Any]) -> list[bytes | None]:
@@ -93,7 +93,7 @@ class StoredTable:
 
     def read_rows(self, env: Env, keys: list[bytes]) -> list[bytes | None]:
         """Reads and counts the rows of encoded keys. The read must be prepared."""
-        rows: list[bytes | None] = env.data.get_many(self.table.table_id, keys)
+        rows: list[bytes | None] = env.rows.get_many(self.table.table_id, keys)
         found = list(filter(None, rows))
         self.count_chunk(env, found)
         self.traffic.read += len(keys) - len(found)
@@ -109,7 +109,7 @@ class StoredTable:
     def count(self, env: Env) -> int:
         """The exact number of rows, without reading them."""
         self.prepare_read(env)
-        rows: int = env.data.count(self.table.table_id)
+        rows: int = env.rows.count(self.table.table_id)
         return rows
 
     def doc_counts(self, env: Env) -> list[int]:
@@ -137,8 +137,8 @@ class StoredTable:
             raise transient_failure(
                 f"Index `{name}` of table `{self.db_name}.{self.table.name}` was replaced while the query was using it."
             )
-        if not env.data.index_ready(index.index_id):
-            env.data.count(self.table.table_id)  # raises if the whole table is gone
+        if not env.rows.index_ready(index.index_id):
+            env.rows.count(self.table.table_id)  # raises if the whole table is gone
             raise ReqlOpFailedError(
                 f"Index `{name}` on table `{self.db_name}.{self.table.name}` "
                 "was accessed before its construction was finished."
@@ -411,7 +411,7 @@ class TableScan(RangeScan):
             return None
         source, low = self.source, self._low
         self._limit = limit = min(self._limit, source.traffic.chunk_rows)
-        table = env.data.cached_table(source.table.table_id) if cached.is_worthwhile else None
+        table = env.rows.cached_table(source.table.table_id) if cached.is_worthwhile else None
         if table is not None and (chunk := cached.cursor.read(table, (low, self._high), limit)) is not None:
             source.traffic.read += chunk.row_count
             env.rows_read += chunk.row_count
@@ -465,7 +465,7 @@ class TableScan(RangeScan):
         return self.source.table.table_id, 0
 
     def _next_key(self, env: Env, low: bytes, high: bytes, reverse: bool) -> bytes:
-        key: bytes = env.data.scan_rows(self.source.table.table_id, low, high, 1, reverse)[1]
+        key: bytes = env.rows.scan_rows(self.source.table.table_id, low, high, 1, reverse)[1]
         return key
 
     def _scan_chunk(self, env: Env) -> list[bytes]:
@@ -473,7 +473,7 @@ class TableScan(RangeScan):
         self._limit = min(self._limit, traffic.chunk_rows)
         if env.world.disk.is_cold(table_id):
             self.prefetch(env)
-        rows, last = env.data.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
+        rows, last = env.rows.scan_rows(table_id, self._low, self._high, self._limit, self.is_reverse)
         self.source.count_chunk(env, rows)
         self._advance(len(rows), last)
         return rows
@@ -481,7 +481,7 @@ class TableScan(RangeScan):
 
 def _stored_texts(env: Env, table_id: int, keys: list[bytes]) -> list[bytes]:
     """Returns the rows of keys that a scan has found in the query's state, and has counted."""
-    texts: list[Any] = env.data.get_many(table_id, keys)
+    texts: list[Any] = env.rows.get_many(table_id, keys)
     if None in texts:  # a query that writes continues after an erasure, but without its rows
         raise transient_failure("Rows were erased while the query was using them.")
     return texts
@@ -513,7 +513,7 @@ class IndexScan(RangeScan):
         if not self._may_read(env):
             return None
         self.prefetch(env, with_rows)
-        index_keys, keys = env.data.scan_index_chunk(
+        index_keys, keys = env.rows.scan_index_chunk(
             self.index.index_id, self._low, self._high, self._limit, self.is_reverse
         )
         self.source.traffic.read += len(keys)
@@ -533,7 +533,7 @@ class IndexScan(RangeScan):
         self._limit = min(self._limit, traffic.chunk_rows)
         if env.world.disk.is_cold(self.source.table.table_id):
             self.prefetch(env)
-        rows, count, last = env.data.scan_index_rows(
+        rows, count, last = env.rows.scan_index_rows(
             self.index.index_id, self.source.table.table_id, self._low, self._high, self._limit, self.is_reverse
         )
         self.source.count_chunk(env, rows)
@@ -543,7 +543,7 @@ class IndexScan(RangeScan):
 
 def next_entry(env: Env, index: Index, low: bytes, high: bytes, reverse: bool) -> bytes:
     """The first key of an index in a range, or the last one; empty if there is none."""
-    keys: list[bytes] = env.data.scan_index_chunk(index.index_id, low, high, 1, reverse)[0]
+    keys: list[bytes] = env.rows.scan_index_chunk(index.index_id, low, high, 1, reverse)[0]
     return keys[0] if keys else b""
 
 
@@ -658,7 +658,7 @@ class IndexLookup(Stream):
                 self._low, self._high = self._ranges.pop()
                 self._limit = target_rows
             limit = min(self._limit, max_rows)
-            more, _, last = env.data.scan_index_rows(index_id, table_id, self._low, self._high, limit)
+            more, _, last = env.rows.scan_index_rows(index_id, table_id, self._low, self._high, limit)
             rows += more
             self._low = last and last + b"\x00"
             if last:
@@ -686,7 +686,7 @@ class IndexLookup(Stream):
             self._low, self._high = self._ranges.pop()
         self.source.prepare_read(env)
         self.source.prefetch(env, self.index.index_id, (self._low, self._high), MAX_CHUNK)
-        entries, _ = env.data.scan_index_chunk(self.index.index_id, self._low, self._high, MAX_CHUNK)
+        entries, _ = env.rows.scan_index_chunk(self.index.index_id, self._low, self._high, MAX_CHUNK)
         self.source.traffic.read += len(entries)
         env.rows_read += len(entries)
         self._low = entries[-1] + b"\x00" if len(entries) == MAX_CHUNK else b""

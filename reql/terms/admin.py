@@ -74,7 +74,7 @@ def db_drop(env: Env, name: str) -> dict[str, Any]:
 
 @catalog_term(Term.DB_LIST, "db_list", "0", traits=NEEDS_MAIN_PROCESS | INLINABLE)
 def db_list(env: Env) -> list[str]:
-    databases, in_state = env.data.catalog.databases, env.state_catalog.databases
+    databases, in_state = env.rows.catalog.databases, env.state_catalog.databases
     names = [name for name, one in databases.items() if name in in_state and in_state[name].uuid == one.uuid]
     return _names(env, [*names, SYSTEM_DB])
 
@@ -124,7 +124,7 @@ def table_create(env: Env, *arguments: Any, **optargs: Any) -> dict[str, Any]:
         return [CreateTable(table_id, uuid, database.uuid, name, primary_key, options)], table_id
 
     table_id = env.change_catalog(change)
-    created = env.data.catalog.tables.get(table_id)
+    created = env.rows.catalog.tables.get(table_id)
     row = None if created is None else env.world.system.table_config_row(env, created)
     return {"tables_created": 1, "config_changes": [{"old_val": None, "new_val": row}]}
 
@@ -152,7 +152,7 @@ def table_list(env: Env, *database: Any, **optargs: Any) -> list[str]:
     found = convert_argument(as_db, env, database[0], 0) if database else default_db(env, optargs)
     if found.name == SYSTEM_DB:
         return _names(env, env.world.system.names())
-    live, in_state = env.data.catalog.databases_by_uuid.get(found.uuid), env.state_catalog.databases.get(found.name)
+    live, in_state = env.rows.catalog.databases_by_uuid.get(found.uuid), env.state_catalog.databases.get(found.name)
     if live is None or in_state is None:
         return []
     ids_in_state = {name: table.table_id for name, table in in_state.tables.items()}
@@ -181,7 +181,7 @@ def grant(env: Env, *arguments: Any) -> dict[str, Any]:
         if document is None:
             raise wrong_name(f"User `{user}` not found.")
         old = document.permissions.scope_at(target)
-        new = apply_grant(old, requested, not target, env.data.require_feature)
+        new = apply_grant(old, requested, not target, env.writer.require_feature)
         if new == old:
             return [], (old, new)
         document = replace(document, permissions=document.permissions.with_scope(target, new))

@@ -220,7 +220,7 @@ def _row_feed(env: Env, selection: SingleSelection, options: FeedOptions) -> Fee
         prefetch_rows(env, source.table, [key])
     feed = _subscribe(env, source, options, key)
     create = partial(ResumablePointFeed, table=source.table) if options.include_positions else PointFeed
-    return create(env, feed, options, key=key, row=env.data.get(source.table.table_id, key))
+    return create(env, feed, options, key=key, row=env.rows.get(source.table.table_id, key))
 
 
 def _stream_feed(env: Env, stream: Stream, options: FeedOptions, path: Path) -> FeedStream:
@@ -373,7 +373,7 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
     if options.resume_after is not None:
         require_history(env, table.database, table.uuid)
     _require_current_cluster(env)
-    env.data.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
+    env.rows.count(table.table_id)  # raises if the table was dropped, which the feed would never learn
     hub = hub_of(env)
     feed = env.own(
         hub.subscribe_from_applied(table.table_id, options.queue_size, selector, partial(env.world.pause, env))
@@ -386,7 +386,7 @@ def _subscribe(env: Env, source: StoredTable, options: FeedOptions, selector: Se
 
 def _require_current_cluster(env: Env) -> None:
     """On a demoted or replaced cluster, a feed would stay silent while its successor takes the writes."""
-    if reason := succession_of(env.data.catalog, env.world.cluster_id).refusal():
+    if reason := succession_of(env.rows.catalog, env.world.cluster_id).refusal():
         raise ReqlOpFailedError(reason)
 
 

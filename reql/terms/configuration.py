@@ -98,12 +98,12 @@ def _for_each_table(
         assert isinstance(table.source, StoredTable)
         require_config(env, database.uuid, table.source.uuid)
         return act(table.source.table)
-    stored = env.data.catalog.databases_by_uuid.get(database.uuid)
+    stored = env.rows.catalog.databases_by_uuid.get(database.uuid)
     tables = [] if stored is None else list(stored.tables.values())
     require_config_of_all(env, database.uuid, [found.uuid for found in tables])
     total: dict[str, Any] = {}
     for found in tables:
-        if found.uuid in env.data.catalog.tables_by_uuid:
+        if found.uuid in env.rows.catalog.tables_by_uuid:
             total = merge_stats(total, act(found), env.array_limit, [])
     return total
 
@@ -166,7 +166,7 @@ def rebalance(env: Env, *target: Any) -> dict[str, Any]:
 
 def _rebalance(env: Env, table: CatalogTable) -> dict[str, Any]:
     row = env.world.system.table_status_row(env, table)
-    done = env.data.count(table.table_id) >= table.options.get("shards", 1)
+    done = env.rows.count(table.table_id) >= table.options.get("shards", 1)
     return {"rebalanced": int(done), "status_changes": [{"old_val": row, "new_val": row}]}
 
 
@@ -201,7 +201,7 @@ def wait(env: Env, *target: Any, **optargs: Any) -> dict[str, int]:
         )
     env.prepare_read()
     if count is None:
-        found = env.data.catalog.databases_by_uuid.get(database.uuid)
+        found = env.rows.catalog.databases_by_uuid.get(database.uuid)
         count = 0 if found is None else len(found.tables)
     if count and optargs.get("timeout") == 0:
         raise ReqlOpFailedError(TIMED_OUT)  # as in RethinkDB, where the timeout fires before the first check
@@ -219,8 +219,8 @@ def _wait_for_servers(env: Env, timeout_s: int | None, needs_all: bool) -> None:
     env.end_state()
     system, waited_s = env.world.system, 0.0
     while True:
-        has_leader = system.has_leader(env.data.catalog)
-        if has_leader and not (needs_all and not system.is_complete(env.data.catalog)):
+        has_leader = system.has_leader(env.rows.catalog)
+        if has_leader and not (needs_all and not system.is_complete(env.rows.catalog)):
             return
         if not has_leader and timeout_s is None:
             raise ReqlOpFailedError(NO_LEADER)

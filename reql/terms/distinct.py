@@ -49,7 +49,7 @@ class IndexedValues(Stream):
         self._source.prepare_read(env)
         limit = self._limit
         self._source.prefetch(env, self._index.index_id, (self._low, self._high), limit, self._reverse)
-        entries, keys = env.data.scan_index_chunk(self._index.index_id, self._low, self._high, limit, self._reverse)
+        entries, keys = env.rows.scan_index_chunk(self._index.index_id, self._low, self._high, limit, self._reverse)
         found: dict[bytes, int] = {}
         for at, entry in enumerate(entries):
             found.setdefault(entry[: key_end(entry)], at)
@@ -69,7 +69,7 @@ class IndexedValues(Stream):
         """Loads an entry's row if the key alone does not determine the value."""
         if b"PT" not in key:
             return None
-        text = env.data.get(self._source.table.table_id, primary_key)
+        text = env.rows.get(self._source.table.table_id, primary_key)
         return None if text is None else d.loads(text)
 
 

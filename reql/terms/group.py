@@ -136,7 +136,7 @@ class IndexedRows(Stream):
             entries = self._rows.entries(env, with_rows=True)
             if entries is None:
                 return None
-            found = env.data.get_many(self._source.table.table_id, entries[1])
+            found = env.rows.get_many(self._source.table.table_id, entries[1])
             keys = [key for key, text in zip(entries[0], found, strict=True) if text is not None]
             texts = [text for text in found if text is not None]
         else:

@@ -138,8 +138,11 @@ def index_create(env: Env, table: Table, name: Any, *source: Any, **optargs: Any
         if not (source and d.is_ptype(source[0], "BINARY")):  # a copied function says nothing about constraints
             effects += change_effects(catalog, found, lifted=Expected(unique=(name,), expiry=name))
         if is_unique:
-            env.data.require_feature(UNIQUE_INDEXES)
-            constraints, request = constraints_of(found), Unique(index_id, env.data.applied_index, drops_index=True)
+            env.writer.require_feature(UNIQUE_INDEXES)
+            constraints, request = (
+                constraints_of(found),
+                Unique(index_id, env.freshness.applied_index, drops_index=True),
+            )
             effects += constraints.with_unique([*constraints.unique.values(), request]).effects(found)
         return effects, (found, index_id)
 
@@ -157,7 +160,7 @@ def finish_unique(env: Env, table: CatalogTable, index_id: int) -> None:
             env.permissions.require("read", table.database, table.uuid)
     except ReqlPermissionError:
         may_read = False
-    env.data.admin.finish_unique(table.table_id, index_id, env.query, partial(env.world.pause, env), may_read)
+    env.writer.admin.finish_unique(table.table_id, index_id, env.query, partial(env.world.pause, env), may_read)
 
 
 def _require_table(catalog: Catalog, table: Table, table_id: int) -> Any:
@@ -267,7 +270,7 @@ def _progress(env: Env, table: CatalogTable, index: Index) -> float | None:
     """None if the index is ready. A unique one must be known to have no duplicates, except in a fixed state."""
     unique = constraints_of(table).unique.get(index.index_id)
     is_checked = unique is None or unique.state == "ready" or "at" in env.options or "view" in env.options
-    return None if is_checked and env.data.index_ready(index.index_id) else env.data.index_progress(index.index_id)
+    return None if is_checked and env.rows.index_ready(index.index_id) else env.rows.index_progress(index.index_id)
 
 
 def index_status_row(table: CatalogTable, index: Index, progress: float | None = None) -> dict[str, Any]:
@@ -293,7 +296,7 @@ def _selected_indexes(env: Env, table: Table, names: tuple[str, ...]) -> list[tu
     """Looks the table up again, since it may have been dropped while the query waited."""
     source, current = table.source, None
     if isinstance(source, StoredTable):
-        current = _require_table(env.data.catalog, table, source.table.table_id)
+        current = _require_table(env.rows.catalog, table, source.table.table_id)
     indexes = {} if current is None else current.indexes
     for name in sorted(set(names)):
         if name not in indexes:

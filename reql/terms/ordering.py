@@ -336,7 +336,7 @@ class IndexedSort(Stream):
         if entries is None:
             rows, self._waiting = self._waiting, []
             return sort_rows(rows, self._sort_keys) if rows else None
-        texts = env.data.get_many(self.inner.source.table.table_id, entries[1])
+        texts = env.rows.get_many(self.inner.source.table.table_id, entries[1])
         out: Rows = []
         waiting, current = self._waiting, self._next_key
         for entry, text in zip(entries[0], texts, strict=True):

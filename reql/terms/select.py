@@ -67,7 +67,7 @@ def find_db(env: Env, name: str) -> Db:
     """The database of that name; raises `Database ... does not exist.`"""
     if name == SYSTEM_DB:
         return Db(name, SYSTEM_DB_UUID)
-    database = env.data.catalog.databases.get(name)
+    database = env.rows.catalog.databases.get(name)
     if database is None:
         raise wrong_name(f"Database `{name}` does not exist.")
     return Db(name, database.uuid)
@@ -141,11 +141,11 @@ def _cached_per_revision(run: Callable[[Env], Table]) -> Callable[[Env], Table]:
     def find(env: Env) -> Table:
         nonlocal cached
         catalog, revision, found, name = cached
-        if catalog is env.data.catalog and revision == catalog.revision:
+        if catalog is env.rows.catalog and revision == catalog.revision:
             if env.resolved.setdefault(name, found) is found:
                 return found  # type: ignore[no-any-return]
         else:
-            catalog = env.data.catalog
+            catalog = env.rows.catalog
             found = run(env)
             name = _qualified_name(found)
             cached = (catalog, catalog.revision, found, name)
@@ -182,7 +182,7 @@ def find_table(env: Env, database: Db, name: str, identifier_format: str = "name
         if source is not None:
             return Table(database, name, source)
     else:
-        stored = env.data.catalog.databases_by_uuid.get(database.uuid)
+        stored = env.rows.catalog.databases_by_uuid.get(database.uuid)
         found = None if stored is None else stored.tables.get(name)
         if found is not None:
             return Table(database, name, StoredTable(found, database.name, env.world.traffic(found.table_id)))

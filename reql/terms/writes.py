@@ -496,5 +496,5 @@ def sync(env: Env, table: Table) -> dict[str, int]:
     stored = getattr(table.source, "table", None)
     if stored is None:
         raise ReqlOpFailedError("Artificial tables don't support `sync()`.")
-    env.data.sync(stored.table_id)
+    env.writer.sync(stored.table_id)
     return {"synced": 1}

@@ -71,7 +71,7 @@ def invitations_table(cluster: Cluster, has_port: bool = True) -> SystemTable:
     """
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return (dict(_row(*item)) for item in STORED_INVITATIONS.all(env.data.catalog).items())
+        return (dict(_row(*item)) for item in STORED_INVITATIONS.all(env.rows.catalog).items())
 
     def write(change: RowChange) -> Row | None:
         if change.new is None:

@@ -247,6 +247,10 @@ class Attempt(AttemptRows):
         return True
 
     @property
+    def writer(self) -> Attempt:
+        return self
+
+    @property
     def applied_index(self) -> int:
         self.reject()
 

@@ -1,22 +1,20 @@
 """The base class for the implementations of the evaluator's `Data` interface that cannot write."""
 
-from abc import ABC, abstractmethod
-from collections.abc import Sequence
 from typing import Any, Final, NoReturn
 
 from rewinddb.model.column_blocks import no_cached_table
 from rewinddb.model.errors import NotLeader
 from rewinddb.reql.context.data import ReadStates, RetainedLog
 from rewinddb.reql.context.read_state import UNCHANGING
-from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
+from rewinddb.server.data.refused_writes import RefusedWrites
 
 
-class ReadOnlyData(ABC):
-    """Exposes the reads of `rows` without an extra call, and rejects everything that writes or needs the log."""
+class ReadOnlyData:
+    """Exposes the reads of `rows` without an extra call. A subclass names the error of its `writer`."""
 
     newest_soft: Final = (0, 0)
-    reservations: Final = RowReservations()  # a write is rejected before it reserves a row
+    writer: RefusedWrites
     states: ReadStates = UNCHANGING
 
     def __init__(self, rows: LiveRows | SnapshotRows) -> None:
@@ -30,7 +28,7 @@ class ReadOnlyData(ABC):
         self._is_ready_here = rows.index_ready
         self.index_progress = rows.index_progress
 
-    def prepare_read(self, read_mode: str) -> None:  # noqa: B027
+    def prepare_read(self, read_mode: str) -> None:
         """Does nothing by default: a snapshot is always readable."""
 
     def prepare_get(self, read_mode: str, table_id: int, key: bytes) -> bool:
@@ -46,40 +44,12 @@ class ReadOnlyData(ABC):
         return is_ready
 
     def refer_to_leader(self) -> None:
-        if isinstance(error := self.unsupported_error(), NotLeader):
+        if isinstance(error := self.writer.error(), NotLeader):
             raise error
-
-    @abstractmethod
-    def unsupported_error(self) -> Exception: ...
-
-    def can_write(self) -> bool:
-        return False
-
-    def reject(self, *args: Any, **kwargs: Any) -> NoReturn:
-        raise self.unsupported_error()
-
-    @property
-    def admin(self) -> NoReturn:
-        self.reject()
-
-    @property
-    def receipts(self) -> NoReturn:
-        self.reject()
 
     @property
     def retained(self) -> RetainedLog:
         self.reject()
 
-    def get_pending(self, table_id: int, key: bytes) -> bytes | None:
-        self.reject()
-
-    def get_pending_many(self, table_id: int, keys: Sequence[bytes]) -> list[bytes | None]:
-        self.reject()
-
-    def confirm(self) -> None:
-        self.reject()
-
-    def sync(self, table_id: int) -> None:
-        self.reject()
-
-    writing = write_row = change_catalog = require_feature = run_atomically = reject
+    def reject(self, *arguments: Any) -> NoReturn:
+        raise self.writer.error()

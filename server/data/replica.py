@@ -27,7 +27,7 @@ from rewinddb.model.receipts import ReceiptChange
 from rewinddb.model.table_definition import lifted_warnings
 from rewinddb.model.uncommitted import UncommittedEntries
 from rewinddb.reql.context.commit import Subscribe
-from rewinddb.reql.context.data import CatalogChange, Data, RetainedLog
+from rewinddb.reql.context.data import CatalogChange, RetainedLog, WritableData
 from rewinddb.reql.context.historical_permissions import with_permission_effects
 from rewinddb.reql.context.read_periods import with_read_periods
 from rewinddb.reql.context.responses import DoneCallback
@@ -127,7 +127,7 @@ class Replica:
         self.finish_unique = self.unique_builds.finish
         self.receipts = Receipts(self, log, rows, fibers, now_ms)
         self._claims = self.receipts.by_fiber
-        self.admin = self
+        self.admin = self.writer = self
         self.retained: RetainedLog = self
         self._bind(log, rows, pending, gate)
 
@@ -262,7 +262,7 @@ class Replica:
         self.admission.check_read_only([(PUT_ROW, table_id)])
         return self._gate.previewing(table_id)
 
-    def run_atomically[T](self, execute: Callable[[Data], T], may_write: bool) -> tuple[T, Subscribe | None]:
+    def run_atomically[T](self, execute: Callable[[WritableData], T], may_write: bool) -> tuple[T, Subscribe | None]:
         """See `Data.run_atomically`."""
         return self.transactions.run(execute, may_write, self._gate.commit_attempt)
 

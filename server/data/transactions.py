@@ -26,7 +26,7 @@ from rewinddb.operating_system.os_calls import monotonic_seconds
 from rewinddb.reql.compilation.index_functions import index_function
 from rewinddb.reql.context.atomic import AtomicAbort
 from rewinddb.reql.context.commit import JobEffects, Subscribe
-from rewinddb.reql.context.data import Data
+from rewinddb.reql.context.data import WritableData
 from rewinddb.reql.context.responses import DoneCallback
 from rewinddb.reql.context.row_reservations import RowReservations
 from rewinddb.server.data.attempt import AtomicLimits, Attempt, Conflict, limit_exceeded
@@ -112,7 +112,9 @@ class Transactions:
         self._holder: _Run | None = None
         self._blocked: list[DoneCallback] = []  # writers that wait for the reservation to end
 
-    def run[T](self, execute: Callable[[Data], T], may_write: bool, propose: Propose) -> tuple[T, Subscribe | None]:
+    def run[T](
+        self, execute: Callable[[WritableData], T], may_write: bool, propose: Propose
+    ) -> tuple[T, Subscribe | None]:
         """Calls `execute(data)` until its writes can be proposed as one entry. See `Data.run_atomically`."""
         run = _Run(self.fibers.current)
         tables: set[int] = set()
@@ -157,7 +159,7 @@ class Transactions:
         return attempt
 
     def _attempt[T](
-        self, run: _Run, attempt: Attempt, execute: Callable[[Data], T], propose: Propose
+        self, run: _Run, attempt: Attempt, execute: Callable[[WritableData], T], propose: Propose
     ) -> tuple[T, Subscribe | None]:
         try:
             result = execute(attempt)

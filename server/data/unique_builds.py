@@ -26,7 +26,7 @@ from rewinddb.model.expected_constraints import Expected, change_effects
 from rewinddb.model.keys import key_end
 from rewinddb.model.origin import WritingQuery
 from rewinddb.reql.context import waiting
-from rewinddb.reql.context.data import Data, RowReader
+from rewinddb.reql.context.data import RowReader, WritableData
 from rewinddb.reql.context.row_check import shown_key
 from rewinddb.server.data.ports import LiveRows
 
@@ -41,7 +41,7 @@ RESUME_QUERY: Final = "completion of a unique index"  # the query text in the lo
 class UniqueBuilds:
     """The builds of one server. `fibers` is the fiber pool."""
 
-    def __init__(self, data: Data, rows: LiveRows, fibers: Any) -> None:
+    def __init__(self, data: WritableData, rows: LiveRows, fibers: Any) -> None:
         self._rows = rows
         self._data = data
         self._fibers = fibers

@@ -14,6 +14,7 @@ from rewinddb.model.pseudo_time import make_time
 from rewinddb.proxy.user_slots import UserSlots
 from rewinddb.server.data.ports import SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
+from rewinddb.server.data.refused_writes import RefusedWrites
 from rewinddb.server.system_tables import Row, RowChange, SystemTable
 from rewinddb.server.system_tables.table import PerMember
 
@@ -24,8 +25,17 @@ VIEW_IDLE_TIMEOUT_S: Final = 600.0
 MAX_REMEMBERED: Final = 100  # closed views, for the error that says why one is gone
 
 
+def _read_only_error() -> ReqlOpFailedError:
+    return ReqlOpFailedError(
+        "A snapshot of the past is read-only: it cannot be written to and has no changes. "
+        "Run this query without `at` and `view`."
+    )
+
+
 class ViewData(ReadOnlyData):
     """A read-only `Data` implementation over a snapshot. `used` is called before each read of rows."""
+
+    writer = RefusedWrites(_read_only_error)
 
     def __init__(self, rows: SnapshotRows, used: Callable[[], None] | None = None) -> None:
         super().__init__(rows)
@@ -70,12 +80,6 @@ class ViewData(ReadOnlyData):
 
     def sync(self, table_id: int) -> None:
         """Does nothing: a snapshot has nothing to sync."""
-
-    def unsupported_error(self) -> ReqlOpFailedError:
-        return ReqlOpFailedError(
-            "A snapshot of the past is read-only: it cannot be written to and has no changes. "
-            "Run this query without `at` and `view`."
-        )
 
 
 def _calling[**P, T](used: Callable[[], None], read: Callable[P, T]) -> Callable[P, T]:

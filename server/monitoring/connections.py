@@ -40,7 +40,7 @@ def connections_table(
     offset_s = wall_s() - seconds()  # measured once, so that `time_connected` is stable
 
     def rows(env: Env, identifier_format: str, key: str = "") -> Iterator[Row]:
-        server = system.own(env.data.catalog).identifier(identifier_format)
+        server = system.own(env.rows.catalog).identifier(identifier_format)
         for process in processes:
             for connection in process.connections(key):
                 if may_see(env, connection.user):

@@ -50,7 +50,7 @@ class IssueRegistry:
         return SystemTable("rewinddb_issues", self._rows)
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        for issue in paced(list(self.current(env.data.catalog, identifier_format)), env.maybe_yield):
+        for issue in paced(list(self.current(env.rows.catalog, identifier_format)), env.maybe_yield):
             row: IssueRow = {
                 "critical": issue.is_critical,
                 "description": issue.description,

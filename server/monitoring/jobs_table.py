@@ -96,7 +96,7 @@ class JobsTable:
 
     def _rows(self, env: Env, identifier_format: str, query_id: str = "") -> Iterator[Row]:
         """Yields this server's rows. With a `query_id`, it skips the other queries."""
-        servers = [self.system.own(env.data.catalog).identifier(identifier_format)]
+        servers = [self.system.own(env.rows.catalog).identifier(identifier_format)]
         for queries in self.queries:
             for query in queries.running(query_id):
                 if may_see(env, query.user):
@@ -115,8 +115,8 @@ class JobsTable:
 
     def _index_builds(self, env: Env, identifier_format: str, servers: list[str]) -> Iterator[Row]:
         now_s = self.seconds()
-        catalog = env.data.catalog.snapshot()
-        building = [index_id for index_id in catalog.index_tables if not env.data.index_ready(index_id)]
+        catalog = env.rows.catalog.snapshot()
+        building = [index_id for index_id in catalog.index_tables if not env.rows.index_ready(index_id)]
         since = {one: self._building_since.get(one, self._started_s) for one in building}
         self._building_since = since.copy()
         for table, index in map(catalog.index, paced(building, env.maybe_yield)):
@@ -126,7 +126,7 @@ class JobsTable:
                 "info": {
                     "db": database_identifier(catalog, table, identifier_format),
                     "index": index.name,
-                    "progress": env.data.index_progress(index.index_id),
+                    "progress": env.rows.index_progress(index.index_id),
                     "table": table.uuid if identifier_format == "uuid" else table.name,
                 },
                 "servers": servers,

@@ -82,7 +82,7 @@ class QueryStatsTable:
         self._collect()
         others = self._others(env, QUERY_STATS, row_id, identifier_format)
         replies = {server: msgspec.convert(reply, list[ShapeStats]) for server, reply in others}
-        replies[self._system.own(env.data.catalog).identifier(identifier_format)] = self.own(row_id)
+        replies[self._system.own(env.rows.catalog).identifier(identifier_format)] = self.own(row_id)
         merged: dict[str, tuple[ShapeStats, list[str]]] = {}
         for server, stats in sorted(replies.items()):
             for totals in stats:
@@ -93,7 +93,7 @@ class QueryStatsTable:
                     servers.append(server)
             env.maybe_yield()
         for id, (totals, servers) in merged.items():
-            yield to_datum(_to_row(id, totals, servers, env.data.catalog))
+            yield to_datum(_to_row(id, totals, servers, env.rows.catalog))
 
     def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:
         return next(self._rows(env, identifier_format, key), None) if isinstance(key, str) and key else None
@@ -111,7 +111,7 @@ class QueryStatsTable:
     def _others(self, env: Env, subject: str, row_id: str, identifier_format: str) -> list[tuple[str, Any]]:
         """Sends a request to the other reachable servers, and returns their identifiers and replies."""
         me = self._system.server_info.server_id
-        all_servers = self._system.all_servers(env.data.catalog)
+        all_servers = self._system.all_servers(env.rows.catalog)
         servers = {one.server_id: one for one in all_servers if one.is_reachable and one.server_id != me}
         replies = self._call_members(env, subject, row_id, servers.keys())
         if silent := servers.keys() - replies.keys():

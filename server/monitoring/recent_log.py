@@ -97,7 +97,7 @@ class RecentLog(logging.Handler):
 def logs_table(system: SystemTables, recent: RecentLog, call_members: CallMembers = no_members) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         own = system.server_info.server_id
-        servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
+        servers = {server.server_id: server for server in system.all_servers(env.rows.catalog) if server.is_reachable}
         results = {**call_members(env, LOGS, "", servers.keys() - {own}), own: list(recent.lines)}
         for server_id, lines in results.items():
             server = servers[server_id].identifier(identifier_format)

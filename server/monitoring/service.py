@@ -111,7 +111,7 @@ def processes_table(
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         me = system.server_info.server_id
-        servers = {server.server_id: server for server in system.all_servers(env.data.catalog) if server.is_reachable}
+        servers = {server.server_id: server for server in system.all_servers(env.rows.catalog) if server.is_reachable}
         results = {**call_members(env, PROCESSES, "", servers.keys() - {me}), me: own()}
         for server_id, processes in results.items():
             for process in processes:

@@ -147,14 +147,14 @@ class StatsTable:
         return {**results, own: self.metrics(about, env.maybe_yield)} if own in ids else results
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog.snapshot()
+        catalog = env.rows.catalog.snapshot()
         servers = [server for server in self.system.all_servers(catalog) if server.is_reachable]
         results = self._collect(env, EVERYTHING, servers)
         yield _cluster_row(results)
         for server in servers:
             yield _server_row(results, server, identifier_format)
         for table in paced(catalog.tables.values(), env.maybe_yield):
-            if table.table_id not in env.data.catalog.tables:  # dropped meanwhile, so servers may have omitted it
+            if table.table_id not in env.rows.catalog.tables:  # dropped meanwhile, so servers may have omitted it
                 continue
             yield _table_row(results, catalog, table, identifier_format)
             for server in servers:
@@ -166,7 +166,7 @@ class StatsTable:
         kind, *ids = key
         if any(not is_uuid(part) for part in ids):
             return None
-        catalog = env.data.catalog
+        catalog = env.rows.catalog
         servers = {server.server_id: server for server in self.system.all_servers(catalog) if server.is_reachable}
         if kind == "cluster" and not ids:
             return _cluster_row(self._collect(env, SERVER, servers.values()))

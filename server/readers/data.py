@@ -13,6 +13,7 @@ from rewinddb.operating_system.os_calls import boot_ns
 from rewinddb.proxy.fibers import FiberPool
 from rewinddb.server.data.ports import LiveRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
+from rewinddb.server.data.refused_writes import RefusedWrites
 from rewinddb.server.readers.log_follower import LogFollower
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, SOFT, TERMS_VERSION
 from rewinddb.wal.log_tail import EntriesGone
@@ -37,6 +38,8 @@ class ReaderData(ReadOnlyData):
         slots: The slots of the shared page.
         on_log_gap: Called when the next log entry is no longer available.
     """
+
+    writer = RefusedWrites(forward_to_server)
 
     def __init__(
         self,
@@ -145,9 +148,6 @@ class ReaderData(ReadOnlyData):
             log.warning("reader needs a new checkpoint: %s", reason)
             self.is_behind = True
             self._on_log_gap()
-
-    def unsupported_error(self) -> NotLeader:
-        return forward_to_server()
 
 
 class ServerOnlyComponent:

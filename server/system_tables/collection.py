@@ -51,7 +51,7 @@ class SystemTables:
         self.guarded_address = ""  # one that other machines can reach, so that `admin` must keep a password
         self.on_password: Callable[[Credential, str], None] | None = None  # called before a new password is committed
         self.cluster: ClusterTables | None = None  # a server sets both once it has its cluster
-        self.audit: Audit = lambda env, done: env.data.admin.note(env.query, done)
+        self.audit: Audit = lambda env, done: env.writer.admin.note(env.query, done)
         self.add(
             cluster_config_table(),
             credentials_table(),
@@ -125,7 +125,7 @@ class SystemTables:
 
     def table_config_row(self, env: Env, table: Table) -> Row:
         """The row of `table_config` for a stored table, identified by names."""
-        return table_config_row(self._registry, env.data.catalog, table)
+        return table_config_row(self._registry, env.rows.catalog, table)
 
     def planned_config_row(self, env: Env, table: Table, shards: int) -> Row:
         """The row of `table_config` that a stored table would have with `shards` shards."""

@@ -22,11 +22,11 @@ def db_config_row(database: Database) -> Row:
 
 
 def _rows(env: Env, identifier_format: str) -> Iterator[Row]:
-    return map(db_config_row, paced(env.data.catalog.snapshot().databases.values(), env.maybe_yield))
+    return map(db_config_row, paced(env.rows.catalog.snapshot().databases.values(), env.maybe_yield))
 
 
 def _row(env: Env, key: Any, identifier_format: str) -> Row | None:
-    database = env.data.catalog.databases_by_uuid.get(key) if key.__class__ is str else None
+    database = env.rows.catalog.databases_by_uuid.get(key) if key.__class__ is str else None
     return None if database is None else db_config_row(database)
 
 

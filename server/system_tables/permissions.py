@@ -34,12 +34,12 @@ def permissions_table(name_of: SystemTableName) -> SystemTable:
     """`name_of` resolves grants on system tables, which are not in the catalog."""
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return paced(permission_rows(env.data.catalog.snapshot(), name_of, identifier_format), env.maybe_yield)
+        return paced(permission_rows(env.rows.catalog.snapshot(), name_of, identifier_format), env.maybe_yield)
 
     def row(env: Env, key: object, identifier_format: str) -> Row | None:
         if not isinstance(key, list) or not key or not isinstance(user := key[0], str):
             return None
-        names, target = _IdentifierFormatter(env.data.catalog, name_of, identifier_format), tuple(key[1:])
+        names, target = _IdentifierFormatter(env.rows.catalog, name_of, identifier_format), tuple(key[1:])
         return next((_row(names, user, *grant) for grant in _grants(names, user) if grant[0] == target), None)
 
     def write(change: RowChange) -> Row | None:
@@ -123,7 +123,7 @@ def _write(change: RowChange, names: _IdentifierFormatter) -> Row | None:
         if "permissions" not in change.new:
             raise ReqlOpFailedError("Expected a field `permissions`.")
         requested = change.new["permissions"]
-        scope = apply_grant(granted.scope_at(target), requested, not target, change.env.data.require_feature)
+        scope = apply_grant(granted.scope_at(target), requested, not target, change.env.writer.require_feature)
         known = ("id", "user", "permissions", "database", "table")[: 3 + len(target)]
         reject_unexpected_keys(set(change.new) - set(known))
     if scope != granted.scope_at(target):

@@ -47,7 +47,7 @@ def _parse_key(env: Env, key: Any) -> tuple[Table, str]:
     if types not in (["STRING", "STRING", "STRING"], ["STRING", "STRING", "OBJECT"]):
         raise ReqlOpFailedError("A row of `schema_violations` is read with get([database, table, schema]).")
     database_name, table_name, schema = key
-    database = env.data.catalog.databases.get(database_name)
+    database = env.rows.catalog.databases.get(database_name)
     table = None if database is None else database.tables.get(table_name)
     if table is None:
         raise ReqlOpFailedError(f"Table `{database_name}.{table_name}` does not exist.")
@@ -60,7 +60,7 @@ def _parse_key(env: Env, key: Any) -> tuple[Table, str]:
 def _check_rows(env: Env, table: Table, text: str) -> SchemaViolations:
     schema, checked, failed = compile_schema(text), 0, 0
     rules: dict[str, ViolatedRule] = {}
-    for row in scan_table(env.data, table.table_id):
+    for row in scan_table(env.rows, table.table_id):
         checked += 1
         if (problem := schema.problem(row)) is not None:
             failed += 1

@@ -41,7 +41,7 @@ def server_config_row(server: ClusterServer) -> Row:
 
 def server_config_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        return map(server_config_row, registry.reachable(env.data.catalog))
+        return map(server_config_row, registry.reachable(env.rows.catalog))
 
     def write(change: RowChange) -> Row | None:
         if change.old is None and change.new is None:
@@ -125,7 +125,7 @@ class ServerStatusRow(TypedDict):
 
 def server_status_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        servers = registry.servers(env.data.catalog)
+        servers = registry.servers(env.rows.catalog)
         return (_server_status_row(server, servers, identifier_format) for server in servers if server.is_reachable)
 
     return SystemTable("server_status", rows, is_listed=True)
@@ -164,7 +164,7 @@ def _server_status_row(server: ClusterServer, servers: list[ClusterServer], iden
 
 def cluster_config_table() -> SystemTable:
     def rows(env: Env, identifier_format: str) -> list[Row]:
-        changed = CLUSTER_CONFIG.get(env.data.catalog, "heartbeat")
+        changed = CLUSTER_CONFIG.get(env.rows.catalog, "heartbeat")
         seconds = HEARTBEAT_S if changed is None else changed.heartbeat_timeout_secs
         return [{"heartbeat_timeout_secs": seconds, "id": "heartbeat"}]
 

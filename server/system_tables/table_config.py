@@ -100,14 +100,14 @@ class TableConfigTable:
         return SystemTable("table_config", self._rows, self._row, self._write, is_listed=True, changes_catalog=True)
 
     def _rows(self, env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog.snapshot()
+        catalog = env.rows.catalog.snapshot()
         shard = _shard_config(self._registry, catalog, identifier_format)
         tables = paced(catalog.tables.values(), env.maybe_yield)
         return (_config_row(shard, catalog, table, identifier_format) for table in tables)
 
     def _row(self, env: Env, key: Any, identifier_format: str) -> Row | None:
-        table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
-        return None if table is None else table_config_row(self._registry, env.data.catalog, table, identifier_format)
+        table = env.rows.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
+        return None if table is None else table_config_row(self._registry, env.rows.catalog, table, identifier_format)
 
     def _write(self, change: RowChange) -> Row | None:
         table = change.catalog.tables_by_uuid.get(change.key) if change.key.__class__ is str else None

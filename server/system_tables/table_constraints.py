@@ -57,7 +57,7 @@ def parse_constraints(change: RowChange, row: fields.FieldReader, table: Table |
         with fields.error_prefix(f"In `{UNIQUE}`: "):
             index_ids = {_index(name, table).index_id for name in sorted(fields.set_of(given, fields.string))}
         unique = [one for one in current.values() if one.index_id in index_ids]
-        unique += [Unique(one, change.env.data.applied_index) for one in sorted(index_ids - current.keys())]
+        unique += [Unique(one, change.env.freshness.applied_index) for one in sorted(index_ids - current.keys())]
     expiry = None
     if EXPIRY in row and (given := row.require(EXPIRY)) is not None:
         with fields.error_prefix(f"In `{EXPIRY}`: "):
@@ -82,8 +82,8 @@ def _schema_effects(change: RowChange, table: Table, text: str | None) -> list[E
         return schema_effects(table, text)
     if env.permissions is not None:  # the outcome reveals something about the rows
         env.permissions.require("read", table.database, table.uuid)
-    env.data.require_feature(SCHEMAS)
-    return change.prepare((table.table_id, text), partial(env.data.admin.verifying_schema, table.table_id, text))()
+    env.writer.require_feature(SCHEMAS)
+    return change.prepare((table.table_id, text), partial(env.writer.admin.verifying_schema, table.table_id, text))()
 
 
 def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:
@@ -97,17 +97,17 @@ def _expiry(row: fields.FieldReader, table: Table | None) -> Expiry:
 
 def count_timeless_rows(env: Env, expiry: Expiry) -> int | None:
     """Counts up to MAX_COUNTED_ROWS rows with a number or a string in an index. Returns None while it is built."""
-    if not env.data.index_ready(expiry.index_id):
+    if not env.rows.index_ready(expiry.index_id):
         return None
     keys: set[bytes] = set()
     for prefix in (NUMBER_KEY, STRING_KEY):
-        keys.update(env.data.scan_index_chunk(expiry.index_id, prefix, after_prefix(prefix), MAX_COUNTED_ROWS)[1])
+        keys.update(env.rows.scan_index_chunk(expiry.index_id, prefix, after_prefix(prefix), MAX_COUNTED_ROWS)[1])
     return min(len(keys), MAX_COUNTED_ROWS)
 
 
 def _expiry_warnings(env: Env, table: Table, expiry: Expiry) -> list[str]:
     name, count = indexes_by_id(table)[expiry.index_id].name, count_timeless_rows(env, expiry)
-    if count == 0 or (count is None and not env.data.count(table.table_id)):
+    if count == 0 or (count is None and not env.rows.count(table.table_id)):
         return []
     found = (
         "is not built yet, and may have"
@@ -137,11 +137,11 @@ def change_constraints(change: RowChange, table: Table, requested: Constraints) 
     env, current = change.env, constraints_of(table)
     is_adding = not requested.unique.keys() <= current.unique.keys()
     if is_adding:
-        env.data.require_feature(UNIQUE_INDEXES)
+        env.writer.require_feature(UNIQUE_INDEXES)
     if requested.is_expiring and requested.expiry != current.expiry:
         if env.permissions is not None:
             env.permissions.require("write", table.database, table.uuid)
-        env.data.require_feature(ROW_EXPIRY)
+        env.writer.require_feature(ROW_EXPIRY)
     if requested.expiry is not None and requested.expiry != current.expiry:
         change.warnings += _expiry_warnings(env, table, requested.expiry)
     schema = (change.new or {}).get(SCHEMA)

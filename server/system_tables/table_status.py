@@ -23,12 +23,12 @@ def has_leader(servers: list[ClusterServer]) -> bool:
 
 def table_status_row(registry: ServerRegistry, env: Env, table: Table, identifier_format: str = "name") -> Row:
     """A row of `table_status`, which is also the result of `status`."""
-    catalog = env.data.catalog
+    catalog = env.rows.catalog
     return _status_row(env, registry.servers(catalog), catalog, table, identifier_format)
 
 
 def _status_row(env: Env, servers: list[ClusterServer], catalog: Catalog, table: Table, identifier_format: str) -> Row:
-    expiry = constraints_of(table).expiry if table.table_id in env.data.catalog.tables else None
+    expiry = constraints_of(table).expiry if table.table_id in env.rows.catalog.tables else None
     return {
         **({} if expiry is None else {"never_expiring_rows": count_timeless_rows(env, expiry)}),
         "db": database_identifier(catalog, table, identifier_format),
@@ -60,7 +60,7 @@ def table_availability(servers: list[ClusterServer], table: Table, identifier_fo
 
 def table_status_table(registry: ServerRegistry) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        catalog = env.data.catalog.snapshot()
+        catalog = env.rows.catalog.snapshot()
         servers = registry.servers(catalog)
         return (
             _status_row(env, servers, catalog, table, identifier_format)
@@ -68,7 +68,7 @@ def table_status_table(registry: ServerRegistry) -> SystemTable:
         )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
-        table = env.data.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
+        table = env.rows.catalog.tables_by_uuid.get(key) if key.__class__ is str else None
         return None if table is None else table_status_row(registry, env, table, identifier_format)
 
     return SystemTable("table_status", rows, row, is_listed=True)

@@ -52,11 +52,11 @@ def derive_in_thread(env: Env, password: str, iterations: int | None) -> Credent
 def users_table(make: MakeCredential, guarded_address: Callable[[], str] = str) -> SystemTable:
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
         return (
-            user_row(name, document) for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield)
+            user_row(name, document) for name, document in paced(USERS.all(env.rows.catalog).items(), env.maybe_yield)
         )
 
     def row(env: Env, key: Any, identifier_format: str) -> Row | None:
-        document = USERS.get(env.data.catalog, key) if key.__class__ is str else None
+        document = USERS.get(env.rows.catalog, key) if key.__class__ is str else None
         return None if document is None else user_row(key, document)
 
     def write(change: RowChange) -> Row | None:
@@ -173,7 +173,7 @@ def credentials_table() -> SystemTable:
     """
 
     def rows(env: Env, identifier_format: str) -> Iterator[Row]:
-        for name, document in paced(USERS.all(env.data.catalog).items(), env.maybe_yield):
+        for name, document in paced(USERS.all(env.rows.catalog).items(), env.maybe_yield):
             if document.has_password:
                 yield {"id": name, **credential_fields(document)}
 

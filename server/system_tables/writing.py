@@ -80,7 +80,7 @@ class SystemTableWriter:
             if self._source.definition.changes_catalog:
                 stats.warnings += self._change_catalog(attempt)
             else:
-                attempt.make(self._env.data.catalog, _allocate_no_id)
+                attempt.make(self._env.rows.catalog, _allocate_no_id)
             if attempt.change is not None and attempt.change.after is not None:
                 self._notify_feeds()
                 attempt.result = attempt.change.after()

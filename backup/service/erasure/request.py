@@ -99,7 +99,7 @@ def erasures_table(queue: JobQueue[ErasureJob], selections: dict[str, RepairSele
         env = change.env
         if env.permissions is not None:
             raise env.permissions.refusal(ADMIN)
-        env.data.require_feature(ERASURE)
+        env.writer.require_feature(ERASURE)
         row, now_ms = change.new or {}, queue.documents.now_ms()
         job, selections[job.id], waits = checked(lambda: parse_erasure(change.key, row, now_ms, env.query.client))
         return job, waits

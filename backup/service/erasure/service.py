@@ -35,7 +35,7 @@ class ErasureService:
             ERASURES, server.documents, seconds=server.launcher.seconds, work=runner.run, describe=describe_erasure
         )
         listed = SystemTable(
-            ERASURE_LIST.name, lambda env, _: env.data.catalog.documents(ERASURE_LIST.name).values(), admin_only=True
+            ERASURE_LIST.name, lambda env, _: env.rows.catalog.documents(ERASURE_LIST.name).values(), admin_only=True
         )
         server.system_tables.add(erasures_table(queue, runner.selections), listed)
         backups.issue_sources.append(runner.delivery.issues)

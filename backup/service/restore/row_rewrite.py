@@ -50,7 +50,7 @@ from rewinddb.model.row_conditions import (
     parse_conditions,
 )
 from rewinddb.model.table_definition import TableDefinition, pause_effects, paused_notice
-from rewinddb.reql.context.data import Data, RowReader
+from rewinddb.reql.context.data import RowReader, WritableData
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import Refusals
 from rewinddb.reql.context.waiting import pause
@@ -186,7 +186,7 @@ class RowRewrite:
                     self._fibers.wait_for(commit)
                 return row
 
-    def _attempt(self, attempt: Data) -> RestoreJob:
+    def _attempt(self, attempt: WritableData) -> RestoreJob:
         assert isinstance(attempt, Attempt)
         for table_id in self._tables:
             attempt.depend_on_table(table_id)
@@ -202,7 +202,7 @@ class RowRewrite:
             self._fibers.maybe_yield()
         return row
 
-    def _plan_all(self, data: Data) -> list[_Changes]:
+    def _plan_all(self, data: WritableData) -> list[_Changes]:
         self._check()
         limits = self._data.transactions.limits
         for entries in self._recent.read(self._fibers.maybe_yield):
@@ -282,7 +282,7 @@ class RowRewrite:
 
     def _plan(
         self,
-        data: Data,
+        data: WritableData,
         table: RewrittenTable,
         rows: Rows,
         maybe_yield: Callable[[], object],

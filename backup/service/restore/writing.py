@@ -39,7 +39,7 @@ from rewinddb.model.pacing import MaybeYield, never_yield, paced
 from rewinddb.model.provenance import revival_effect
 from rewinddb.model.scratch_databases import SCRATCH_NAME, SCRATCH_UUID
 from rewinddb.model.table_definition import TableDefinition, expiring_notice, lifted_notice, paused_notice
-from rewinddb.reql.context.data import CatalogChange, Data
+from rewinddb.reql.context.data import CatalogChange, WritableData
 from rewinddb.reql.context.historical_permissions import HistoricalTable
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation, shown_key
@@ -67,7 +67,7 @@ class ReceivedChunk(NamedTuple):
     row_bytes: int
 
 
-class PipelinedData(Data, Protocol):
+class PipelinedData(WritableData, Protocol):
     """The leader's own `Data`, with the whole interface of the commit gate."""
 
     transactions: Transactions
@@ -101,7 +101,7 @@ class ScratchTables:
     rows: int = 0
     size: int = 0
 
-    def drop(self, data: Data, query: WritingQuery) -> None:
+    def drop(self, data: WritableData, query: WritingQuery) -> None:
         """Must run in a fiber."""
 
         def change(catalog: Catalog, allocate_id: Callable[[], int]) -> tuple[list[Effect], None]:
@@ -327,7 +327,7 @@ def place_tables(
     return Placement(copies, new_databases, grant_effects(catalog, copies, replaced, maybe_yield))
 
 
-def require_features(data: Data, targets: Iterable[TableToRestore]) -> None:
+def require_features(data: WritableData, targets: Iterable[TableToRestore]) -> None:
     """Raises BadSetting if a table has a constraint that this cluster may not use. A restored expiry is paused."""
     for target in targets:
         for feature in sorted(set(target.source.definition.features) - {ROW_EXPIRY}):

@@ -62,7 +62,7 @@ def parse_role_change(change: RowChange, now_ms: int) -> tuple[RoleChange, bool]
     for prefix in discard:
         if len(prefix) < ID_DIGITS:
             raise refuse(f"`{prefix}` is too short for a cluster ID: give at least its first {ID_DIGITS} digits.")
-    change.env.data.require_feature(SWITCHOVER)
+    change.env.writer.require_feature(SWITCHOVER)
     requested, user = Timestamp.at(now_ms), change.env.user
     job = RoleChange(id=change.key, name=NOUNS[action], requested=requested, requested_by=user, action=action)
     return replace(job, discard=discard), waits

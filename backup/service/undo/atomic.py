@@ -24,7 +24,7 @@ from rewinddb.model.errors import Overloaded, ReqlResourceLimitError
 from rewinddb.model.origin import QueryId
 from rewinddb.model.undo_rules import RowHistory, UndoResult
 from rewinddb.model.undo_units import undo_units, units_of
-from rewinddb.reql.context.data import Data
+from rewinddb.reql.context.data import WritableData
 from rewinddb.reql.context.waiting import pause
 from rewinddb.server.data.commit import PreviewBatch
 
@@ -81,7 +81,7 @@ class AtomicUndo(RowUndo):
         if size > limit:
             raise too_large_for_one_entry(f"{limit:,} bytes", "atomic_bytes")
 
-    def _attempt(self, chunks: list[ReceivedChunk], data: Data) -> UndoBatch:
+    def _attempt(self, chunks: list[ReceivedChunk], data: WritableData) -> UndoBatch:
         self._catch_up()
         job, batch = self.job.row, UndoBatch(self.job.row)
         rows: list[tuple[UndoneTable, bytes, bytes | None]] = []

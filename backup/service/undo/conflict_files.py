@@ -100,7 +100,7 @@ class ConflictFiles:
             file = self._complete.get(key[0])
             if (
                 file is None
-                or key[0] not in env.data.catalog.documents(UNDOS.name)
+                or key[0] not in env.rows.catalog.documents(UNDOS.name)
                 or (env.permissions is not None and file.user != env.user)
             ):
                 return None
@@ -117,7 +117,7 @@ def _require_read(env: Env, table_uuids: Iterable[str]) -> None:
     if env.permissions is None:
         return
     for uuid in table_uuids:
-        table = env.data.catalog.tables_by_uuid.get(uuid)
+        table = env.rows.catalog.tables_by_uuid.get(uuid)
         if table is None:
             raise ReqlOpFailedError("A table with conflicts was dropped since; only `admin` may read them.")
         for permission in ("read", HISTORY):

@@ -249,7 +249,7 @@ def _redact(job: UndoJob, env: Env) -> UndoJob:
     if env.permissions is None or not (job.moved or job.overdue or job.conflicts or job.returned or job.written_values):
         return job
     # Samples are row data, and the job's row outlasts a revoked permission.
-    catalog, grants = env.data.catalog, current_grants(env.data.catalog, env.user)
+    catalog, grants = env.rows.catalog, current_grants(env.rows.catalog, env.user)
     written = (catalog.tables.get(one) or TABLE_RECORDS.get(catalog, str(one)) for one in job.table_ids or ())
     uuids = {latest_successor(catalog, table.uuid) for table in written if table is not None}
 

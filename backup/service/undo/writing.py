@@ -45,7 +45,7 @@ from rewinddb.model.sole_runs import SelectiveUndo, SoleRun
 from rewinddb.model.table_definition import TableDefinition, pause_effects
 from rewinddb.model.undo_rules import EVERYTHING, RowHistory, UndoResult, undo_row
 from rewinddb.reql.context.commit import RowBatch, TableDropped
-from rewinddb.reql.context.data import Data
+from rewinddb.reql.context.data import WritableData
 from rewinddb.reql.context.responses import Fibers
 from rewinddb.reql.context.row_check import ConstraintViolation
 from rewinddb.reql.context.waiting import pause
@@ -123,7 +123,13 @@ class UndoBatch:
         self.done = job.done
 
     def add(
-        self, data: Data, rows: RowBatch, table: UndoneTable, key: bytes, history: RowHistory, undone: UndoResult
+        self,
+        data: WritableData,
+        rows: RowBatch,
+        table: UndoneTable,
+        key: bytes,
+        history: RowHistory,
+        undone: UndoResult,
     ) -> None:
         """Puts a row into `rows`. One that a constraint refuses stays as it is, and counts as a conflict."""
         now, row = history.row, undone.row

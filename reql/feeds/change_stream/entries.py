@@ -52,7 +52,7 @@ class EntryReader:
 
     def time_ms_at(self, log_index: int, applied_index: int) -> int:
         """Returns the time of an entry, or else of the nearest retained one that has a time, or else the present."""
-        first = self._env.data.retained.replay_first_index()
+        first = self._env.freshness.retained.replay_first_index()
         for indexes in range(log_index, first - 1, -1), range(log_index + 1, applied_index + 1):
             for index in indexes:
                 if payload := self._payloads(index, index)[0][1]:
@@ -65,7 +65,7 @@ class EntryReader:
 
     def _payloads(self, low: int, high: int, table_ids: Collection[int] | None = None) -> list[tuple[int, bytes]]:
         check_retained(self._env, low)
-        entries = self._env.data.retained.replay_log(low, high, READ_ENTRIES, READ_BYTES, table_ids)
+        entries = self._env.freshness.retained.replay_log(low, high, READ_ENTRIES, READ_BYTES, table_ids)
         self._check()
         return entries
 

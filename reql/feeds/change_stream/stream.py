@@ -35,7 +35,7 @@ class ChangeStream(FeedStream):
         self._env = env
         self._hub = hub = hub_of(env)
         self._database = database
-        log = env.data.retained  # a reader process has none, and forwards the query
+        log = env.freshness.retained  # a reader process has none, and forwards the query
         self._source: EventSource | None = None
         self._pass: Iterator[bytes] | None = None
         self._needed = ("read",) if position is None else ("read", HISTORY)
@@ -49,7 +49,7 @@ class ChangeStream(FeedStream):
         self._wait_between_entries()
         self._require_access()
         opened_at = log_index = hub.applied_index
-        tables = TableSet(database, env.data.catalog)
+        tables = TableSet(database, env.rows.catalog)
         if position is not None:
             log_index, tables = position.in_log.log_index, self._check_position(position, tables, opened_at)
             self._resumed_index, self._resumed_tables = log_index, {one.uuid for one in tables.by_id.values()}
@@ -90,7 +90,7 @@ class ChangeStream(FeedStream):
 
     def _require_access(self) -> None:
         """Checks the database and its current tables. Only a table with a denial can differ from its database."""
-        catalog, permissions, uuid = self._env.data.catalog, self._env.permissions, self._database.uuid
+        catalog, permissions, uuid = self._env.rows.catalog, self._env.permissions, self._database.uuid
         require_database(catalog, self._database)
         if permissions is None:
             return
@@ -107,7 +107,7 @@ class ChangeStream(FeedStream):
         if (permissions := self._env.permissions) is not None:
             past = HistoricalTable(self._database.uuid, self._database.name, table.uuid, table.name)
             for permission in self._needed:
-                if not has_historical_permission(self._env.data.catalog, permissions.user, permission, past):
+                if not has_historical_permission(self._env.rows.catalog, permissions.user, permission, past):
                     denial = permissions.refusal(permission).message.rstrip(".")
                     raise refusal(f"it needs the changes of table `{table.name}`. {denial}", ReqlPermissionError)
             # A table that was moved into the database later is copied, so only its earlier changes would be new.
@@ -181,8 +181,8 @@ class ChangeStream(FeedStream):
     def _check(self) -> None:
         """Applies the failures, permissions and erasures that arose while other queries ran."""
         self._raise_failure()
-        if self._source is not None and self._revision != self._env.data.catalog.revision:
-            self._revision = self._env.data.catalog.revision
+        if self._source is not None and self._revision != self._env.rows.catalog.revision:
+            self._revision = self._env.rows.catalog.revision
             self._require_access()
             self._source.catalog_changed()
 

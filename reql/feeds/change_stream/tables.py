@@ -125,7 +125,7 @@ def _revert(env: Env, tables: TableSet, low: int, high: int) -> None:
                     names = records[table_id].names  # a name in a scratch database is not among them
                     earlier.setdefault(table_id, (records[table_id], names[-2]) if len(names) > 1 else None)
                 case DropTable(table_id):
-                    record = records.get(table_id) or TABLE_RECORDS.get(env.data.catalog, str(table_id))
+                    record = records.get(table_id) or TABLE_RECORDS.get(env.rows.catalog, str(table_id))
                     earlier.setdefault(table_id, (record, record.name) if record and record.names else None)
     prefix = f"{tables.database.name}."
     for table_id, found in earlier.items():

@@ -13,8 +13,13 @@ from rewinddb.server.data.live.dependencies import ANY_ROW, Dependency, EntryRan
 from rewinddb.server.data.overlay import PRIMARY
 from rewinddb.server.data.ports import LiveRows, SnapshotRows
 from rewinddb.server.data.read_only_data import ReadOnlyData
+from rewinddb.server.data.refused_writes import RefusedWrites
 
 MAX_DEPENDENCIES: Final = 2000  # keys, or ranges of one index; with more, a query depends on all rows of the table
+
+
+def _read_only_error() -> ReqlOpFailedError:
+    return ReqlOpFailedError("A live query can only read rows.")
 
 
 class RecordingData(ReadOnlyData):
@@ -26,6 +31,8 @@ class RecordingData(ReadOnlyData):
     Attributes:
         lacks_index: Whether it has found an index that was not ready.
     """
+
+    writer = RefusedWrites(_read_only_error)
 
     def __init__(self, rows: LiveRows, max_rows: int) -> None:
         super().__init__(rows)
@@ -79,9 +86,6 @@ class RecordingData(ReadOnlyData):
         is_ready = self._rows.index_ready(index_id)
         self.lacks_index |= not is_ready
         return is_ready
-
-    def unsupported_error(self) -> ReqlOpFailedError:
-        return ReqlOpFailedError("A live query can only read rows.")
 
     def _get(self, table_id: int, key: bytes) -> bytes | None:
         self._record(table_id, (key,), 1)

@@ -108,10 +108,10 @@ class LiveQueries:
         That result costs no more than the plain query, so its run does not wait in a queue.
         """
         key = env.user, read.source, compact_copy(d.dumps(env.params))
-        env.data.prepare_read("single")
+        env.freshness.prepare_read("single")
         if (query := self._queries.get(key)) in self._runs:  # this run may lack such a write
             env.fibers.wait_for(self._runs[query].waiters.append)
-            env.data.prepare_read("single")  # it may have ended by a failover
+            env.freshness.prepare_read("single")  # it may have ended by a failover
         if (query := self._queries.get(key)) is None:
             query = self._queries[key] = LiveQuery(key, read, env, self.memory)
         feed = env.own(Subscription(self._deliveries, query.channel, options.queue_size))

@@ -75,7 +75,7 @@ class LiveRun:
         """Returns the result for the present state, which is that after the entry `log_index`."""
         query, env = self.query, self.query.new_env(self)
         self.log_index, self._resumed_s = log_index, self._cpu_s()
-        env.data = cast(Data, self.data)  # the compiler refuses the terms that need more than reads
+        env.use(cast(Data, self.data))  # the compiler refuses the terms that need more than reads
         call = env.call = Call(env.world.query_stats, env.world.seconds, query.user, query.read.texts, query.parameters)
         self.data.begin()
         try:

@@ -47,8 +47,8 @@ def test_view_is_unaffected_by_later_writes(machine, views):
 
 def test_view_is_read_only(views):
     views.open("v", "ann")
-    data = views.data("v")
-    for attempt in (lambda: data.writing(1, None), lambda: data.change_catalog(None)):
+    writer = views.data("v").writer
+    for attempt in (lambda: writer.writing(1, None), lambda: writer.change_catalog(None)):
         with pytest.raises(ReqlOpFailedError):
             attempt()
 

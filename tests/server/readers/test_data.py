@@ -163,12 +163,12 @@ def test_unsupported_operations_are_forwarded():
     for ask in (
         lambda: data.index_ready(2),
         lambda: data.prepare_read("majority"),
-        lambda: data.writing(1, None),
-        lambda: data.get_pending(1, b"k"),
+        lambda: data.writer.writing(1, None),
+        lambda: data.writer.get_pending(1, b"k"),
         lambda: data.retained.read_log(1, 2, 3),
         lambda: ServerOnlyComponent().anything,
     ):
         with pytest.raises(NotLeader):
             ask()
-    assert not world.data.can_write()
+    assert not world.data.writer.can_write()
     assert ServerOnlyComponent(server_info="here").server_info == "here"

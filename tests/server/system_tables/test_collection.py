@@ -3,7 +3,6 @@
 from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
-from types import SimpleNamespace
 from typing import Any
 
 import orjson
@@ -24,7 +23,7 @@ def letters(written: list[Any]) -> SystemTable:
     """A table of three rows that records its writes."""
 
     def write(change: RowChange) -> Row | None:
-        assert change.catalog is change.env.data.catalog
+        assert change.catalog is change.env.rows.catalog
         written.append((change.key, change.old, change.new, change.is_key_generated))
         if change.new is not None and change.new.get("bad"):
             raise ReqlOpFailedError("That is bad.")
@@ -73,7 +72,7 @@ def test_stale_server_refuses_system_tables(world: SmallWorld, query: Any, monke
         raise NotLeader("Another server may lead.")
 
     world.system.add(letters([]))
-    monkeypatch.setattr(world, "data", SimpleNamespace(catalog=world.data.catalog, prepare_read=prepare_read))
+    monkeypatch.setattr(world.data, "prepare_read", prepare_read)
     with pytest.raises(NotLeader):
         world.run(query)
 
