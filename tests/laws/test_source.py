@@ -107,6 +107,25 @@ def test_unit_tests_never_sleep():
     assert_none([location(path, line) for path in units for line, name in calls(TREES[path]) if name in sleeps])
 
 
+def imported_modules(node):
+    """The dotted names that an import statement may load."""
+    if isinstance(node, ast.ImportFrom):
+        return [f"{node.module}.{alias.name}" for alias in node.names]
+    return [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
+
+
+def test_no_test_module_is_imported():
+    assert_none(
+        [
+            f"{location(path, node.lineno)} imports {name}: move what the tests share into a kit"
+            for path in TESTS
+            for node in ast.walk(TREES[path])
+            for name in imported_modules(node)
+            if any(part.startswith("test_") for part in name.split("."))
+        ]
+    )
+
+
 def test_no_xfail():
     """A test passes, or it is skipped with a reason that the run prints."""
     assert_none(

@@ -6,7 +6,7 @@ from rethinkdb import r
 from rewinddb.server.alerts import accidents
 from rewinddb.server.data.destructive_queries import FINDINGS, protected_entries
 from tests.backup.service.fake_server import SYSTEM
-from tests.server.alerts.test_accidents import TABLE, site  # noqa: F401
+from tests.server.alerts.accident_kit import TABLE, site  # noqa: F401
 
 pytestmark = pytest.mark.slow
 
