@@ -132,6 +132,26 @@ class _LargeEntry:
 class Machine:
     """Applies entries to one engine. Only `flush` and `checkpoint` may be called from another thread.
 
+    An entry is staged in memory, sealed into parts, and then written. `apply` may stop between any two of these steps,
+    so each field describes one of them:
+
+    Staged: the state after `_staged_index`, and after what is done of a `_large` entry
+        _counts, _tables            Always. They are ahead of the engine while anything is unwritten.
+        _staged, _staged_bytes,     The changes since the last `_seal`, which empties them.
+        _entry_batch, _touched
+        _large                      Only between the first and the last time slice of one entry.
+        catalog                     Changes as an effect is staged, except for `_documents` and a `CatalogEntry`.
+    Sealed: waiting for the engine
+        _parts                      Empty after `apply` has returned; kept if it raises Overloaded or Unfinished.
+        _has_unpacked               From the unpacking of rows until `_write_parts` yields for it.
+        _documents, _events         Each item stays until its entry is written completely.
+        _checkpoint_block           While the engine may hold a part of an entry.
+    Written: what readers see
+        applied_index               Always.
+        _visible_counts             After each written part. `store` shares it, and hides a partial entry.
+
+    `_proposed` is only a cache. `switch` starts all of these over from the new engine.
+
     Args:
         watched: The tables whose row changes are reported to listeners.
         time_slice_s: The time slice for writing packed rows and large entries, or None for no limit.

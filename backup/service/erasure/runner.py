@@ -278,7 +278,9 @@ class ErasureRunner:
         ]
         deleted = [one for vault in vaults for one in remains.in_deleted_objects(vault)]
         if row.dropped:  # the tables may not be dropped there
-            deleted += [*self._remains_in_branches(), *[remains.in_parent_server()] * self._backups.history.is_branch]
+            deleted += self._remains_in_branches()
+            if self._backups.history.is_branch:
+                deleted.append(remains.in_parent_server())
         window = self._backups.recovery_window()
         job.row = replace(
             row,
