@@ -10,13 +10,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, cast
 from uuid import uuid4
 
 from rethinkdb.errors import ReqlError
 
 from rewinddb.cli.options import pop_connection_params
-from rewinddb.cli.output import Output, omissions_of
+from rewinddb.cli.output import Output
+from rewinddb.cli.system_tables import SystemTable
 from rewinddb.cli.table_hints import KnownNames, explain_unknown_table
 from rewinddb.dump.driver_client import (
     CONNECTION_ERRORS,
@@ -27,8 +28,9 @@ from rewinddb.dump.driver_client import (
     r,
 )
 from rewinddb.dump.progress import ProgressBar
-from rewinddb.model.documents import Row as Row  # untyped, because --json prints the rows of any release whole
+from rewinddb.model.documents import Row as Row  # a request, or a row that has no type in `rows`
 from rewinddb.model.errors import RewindError, ToolFailed
+from rewinddb.model.job_outcomes import is_incomplete
 from rewinddb.model.suggestions import did_you_mean
 
 POLL_INTERVAL_S: Final = 0.05
@@ -36,6 +38,9 @@ SEARCH_POLL_S: Final = 0.5
 PROGRESS_STEPS: Final = 1000
 SUCCESSFUL: Final = "successful"
 FAILED: Final = "failed"
+
+type Table[RowT] = SystemTable[RowT] | str
+"""A table that is given by its name has untyped rows."""
 
 
 class JobFailed(ToolFailed):
@@ -74,18 +79,19 @@ class AdminClient(AbstractContextManager["AdminClient"]):
         """Runs an idempotent query and returns its result, with times in raw format. `action` prefixes errors."""
         return self._session.run(action, query)
 
-    def rows(self, table: str) -> list[Row]:
+    def rows[RowT = Row](self, table: Table[RowT]) -> list[RowT]:
         """Returns all rows of a table, sorted by name, with times in ISO 8601."""
         rows = self.run(system_table(table).coerce_to("array"), f"read {table}")
         return sorted(map(times_to_iso, rows), key=lambda row: str(row.get("name", "")))
 
-    def row(self, table: str, key: Any) -> Row | None:
+    def row[RowT = Row](self, table: Table[RowT], key: Any) -> RowT | None:
         """Returns one row, with times in ISO 8601."""
-        row: Row | None = times_to_iso(self.run(system_table(table).get(r.expr(key)), f"read {table}"))
+        row: RowT | None = times_to_iso(self.run(system_table(table).get(r.expr(key)), f"read {table}"))
         return row
 
-    def row_by_name(self, table: str, name: str) -> Row:
-        rows = {str(row["name"]): row for row in self.rows(table)}
+    def row_by_name[RowT = Row](self, table: Table[RowT], name: str) -> RowT:
+        listed: list[Any] = self.rows(table)
+        rows: dict[str, RowT] = {str(row["name"]): row for row in listed}
         if name not in rows:
             raise ToolFailed(f"There is no `{name}` in `{table}`.", did_you_mean(name, rows))
         return rows[name]
@@ -129,7 +135,7 @@ class AdminClient(AbstractContextManager["AdminClient"]):
         if result.get("errors"):
             raise ToolFailed(f"{action}: {result['first_error']}")
 
-    def insert(self, table: str, row: Mapping[str, Any]) -> None:
+    def insert(self, table: Table[Any], row: Mapping[str, Any]) -> None:
         """Inserts a row with a new, unique ID. A duplicate key means that an earlier attempt has succeeded."""
         try:
             self.write(f"insert into {table}", system_table(table).insert(r.expr(dict(row))))
@@ -137,22 +143,22 @@ class AdminClient(AbstractContextManager["AdminClient"]):
             if "Duplicate primary key" not in error.message:
                 raise
 
-    def update(self, table: str, key: str, changes: Mapping[str, Any]) -> None:
+    def update(self, table: Table[Any], key: str, changes: Mapping[str, Any]) -> None:
         self.write(f"update {table}", system_table(table).get(key).update(dict(changes)))
 
-    def delete(self, table: str, key: str) -> None:
+    def delete(self, table: Table[Any], key: str) -> None:
         self.write(f"delete from {table}", system_table(table).get(key).delete())
 
-    def run_job(
+    def run_job[RowT = Row](
         self,
-        table: str,
+        table: Table[RowT],
         request: Mapping[str, Any],
         title: str,
         *,
         quiet: bool,
-        cancellation_hint: Callable[[Row], str] = lambda row: "",
-        announcement: Callable[[Row], Sequence[str]] = lambda row: (),
-    ) -> Row:
+        cancellation_hint: Callable[[RowT], str] = lambda row: "",
+        announcement: Callable[[RowT], Sequence[str]] = lambda row: (),
+    ) -> RowT:
         """Starts a job, waits for it and returns its row. Raises JobFailed, or ToolFailed if it is cancelled.
 
         The row of an incomplete job is returned too. It has a report, for which `Output.done` sets the exit code.
@@ -163,28 +169,28 @@ class AdminClient(AbstractContextManager["AdminClient"]):
             cancellation_hint: describes what a cancelled job has left behind, given its last row.
             announcement: returns, for each row that is polled, the lines to print at once.
         """
-        job_id = str(uuid4())
+        job_id, name = str(uuid4()), str(table)
         self.insert(table, {**request, "id": job_id})
         try:
-            row = self._wait_for_job(table, job_id, title, quiet, announcement)
+            row = self._wait_for_job(name, job_id, title, quiet, announcement)
         except KeyboardInterrupt:
-            if (last := self._cancel(table, job_id)) is not None:
-                raise ToolFailed("Cancelled.", cancellation_hint(last) if last else "") from None
-            row = self._wait_for_job(table, job_id, title, quiet, announcement)
-        if row["state"] != SUCCESSFUL and not (omissions_of(row) and row["percent"] == 100):
+            if (last := self._cancel(name, job_id)) is not None:
+                raise ToolFailed("Cancelled.", cancellation_hint(cast(RowT, last)) if last else "") from None
+            row = self._wait_for_job(name, job_id, title, quiet, announcement)
+        if row["state"] != SUCCESSFUL and not is_incomplete(row["error"]):
             raise JobFailed(row)
-        return row
+        return cast(RowT, row)
 
     def _cancel(self, table: str, job_id: str) -> Row | None:
         """Returns the job's last row, which is empty if it was gone. None if the job is too far on to be cancelled."""
-        last = self.row(table, job_id) or {}
+        last: Row = self.row(table, job_id) or {}
         # A finished job keeps its row. The server refuses to delete that of a job past its point of no return.
         is_active = r.row["finished"].default(None).eq(None)
         result = self.run(system_table(table).get(job_id).replace(r.branch(is_active, None, r.row)), "cancel the job")
         return last if result["deleted"] or result["skipped"] else None
 
     def _wait_for_job(
-        self, table: str, job_id: str, title: str, quiet: bool, announcement: Callable[[Row], Sequence[str]]
+        self, table: str, job_id: str, title: str, quiet: bool, announcement: Callable[[Any], Sequence[str]]
     ) -> Row:
         phase = None
         with ProgressBar(title, PROGRESS_STEPS, not quiet) as bar:
@@ -220,8 +226,8 @@ def _ends_contact(error: RewindError) -> bool:
     return is_cancelled or isinstance(error, ServerUnreachable) or isinstance(error.__cause__, CONNECTION_ERRORS)
 
 
-def system_table(name: str, **options: str) -> Any:
-    return r.db("rethinkdb").table(name, **options)
+def system_table(table: Table[Any], **options: str) -> Any:
+    return r.db("rethinkdb").table(str(table), **options)
 
 
 def without_none(fields: Mapping[str, Any]) -> Row:

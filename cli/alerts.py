@@ -3,20 +3,25 @@
 Secrets are read from files, never from arguments. The mail password file is on the servers; the others are local.
 """
 
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from rewinddb.cli.admin_client import Row, connect_command, without_none
+from rewinddb.cli.admin_client import connect_command, without_none
 from rewinddb.cli.click_classes import SectionedGroup
 from rewinddb.cli.options import client_options, file_option, same_server
 from rewinddb.cli.output import EXIT_CODES
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
+from rewinddb.cli.system_tables import MEMBERS, SystemTable
 from rewinddb.model.errors import BadSetting
 from rewinddb.model.text_files import read_text
 from rewinddb.server.alerts import TARGETS_TABLE
 from rewinddb.server.alerts.messages import KINDS
 
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import AlertTargetRow
+
+TARGETS: Final[SystemTable[AlertTargetRow]] = SystemTable(TARGETS_TABLE)
 PROXY_WARNING: Final = (
     "This server is a proxy. Queries that it passes on to the RethinkDB cluster are not reported as destructive, so "
     "this target gets such reports only after the cutover."
@@ -69,11 +74,11 @@ def add(name: str, url: str | None, url_file: str | None, routing_key_file: str 
             "critical_only": flags["critical_only"] or None,
             "destructive_queries": flags["destructive_queries"],
         }
-        client.insert(TARGETS_TABLE, without_none(row))
-        if flags["destructive_queries"] and all(one["server_id"] != client.server_id for one in client.rows("members")):
+        client.insert(TARGETS, without_none(row))
+        if flags["destructive_queries"] and all(one["server_id"] != client.server_id for one in client.rows(MEMBERS)):
             output.warn(PROXY_WARNING)  # the cluster behind the proxy has answered with its own ID
         added = f"alert target {name} added; `{same_server('alerts', 'test', name)}` sends a test message"
-        output.done([added], client.row_by_name(TARGETS_TABLE, name))
+        output.done([added], client.row_by_name(TARGETS, name))
 
 
 def _read_secret(file: str) -> str:
@@ -89,11 +94,11 @@ def _read_secret(file: str) -> str:
 def list_targets(**flags: Any) -> None:
     """List the targets and their delivery status."""
     with connect_command(flags) as (output, client):
-        rows = client.rows(TARGETS_TABLE)
+        rows = client.rows(TARGETS)
         output.done(list(map(_format_target, rows)) or ["There are no alert targets."], {"targets": rows})
 
 
-def _format_target(row: Row) -> str:
+def _format_target(row: AlertTargetRow) -> str:
     issues = "critical issues" if row["critical_only"] else "all issues"
     issues += " and destructive queries" if row.get("destructive_queries") else ""
     recipients = f" to {', '.join(row['to'])}" if row["to"] else ""
@@ -107,9 +112,9 @@ def _format_target(row: Row) -> str:
 def test(name: str, **flags: Any) -> None:
     """Send a test message to a target and report whether it was accepted."""
     with connect_command(flags) as (output, client):
-        client.row_by_name(TARGETS_TABLE, name)
-        client.update(TARGETS_TABLE, name, {"test": True})
-        output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS_TABLE, name))
+        client.row_by_name(TARGETS, name)
+        client.update(TARGETS, name, {"test": True})
+        output.done([f"{name} accepted the test message"], client.row_by_name(TARGETS, name))
 
 
 add_update_command(alerts, "pause", TARGETS_TABLE, {"enabled": False}, "is paused", "Pause notifications to a target.")

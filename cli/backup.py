@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import click
 from msgspec import to_builtins
@@ -34,6 +34,7 @@ from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, Output, RestoreProgress
 from rewinddb.cli.retention import pop_retention, retention_options
 from rewinddb.cli.storage import verify_storage
 from rewinddb.cli.suggested_commands import complete_commands
+from rewinddb.cli.system_tables import BACKUP_TASKS, BACKUPS, VAULTS
 from rewinddb.cli.vault_arguments import (
     OpenedVault,
     VaultArguments,
@@ -49,6 +50,17 @@ from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.pipe import ReportingPipe
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import (
+        ConsolidationReport,
+        DeletionReport,
+        DrillReport,
+        HoldReport,
+        StoredImage,
+        TaskJob,
+        VerifySummary,
+    )
 
 DEPTHS: Final = ("manifest", "files", "rows")
 
@@ -73,7 +85,8 @@ def backup(
             raise BadSetting("--vault takes names of the server's vaults here; `rewinddb vault add` adds one.")
         request = {**split_names(selected), "vaults": list(vaults), "hold": hold}
         request |= without_none({"name": name or None, "max_bytes_per_s": max_rate, "full": flags["full"] or None})
-        row = client.run_job("backups", request, "backup", quiet=output.quiet)
+        row = client.run_job(BACKUPS, request, "backup", quiet=output.quiet)
+        assert row["seconds"] is not None  # it has finished
         lines = [
             f"{plural(row['rows'], 'row')}, {format_size(row['bytes'])}, as of log index {row['log_index']}",
             *([f"taken by {row['server']}"] if row.get("server") else []),
@@ -85,7 +98,7 @@ def backup(
         output.done(lines, row)
 
 
-def _format_stored_image(image: Row) -> list[str]:
+def _format_stored_image(image: StoredImage) -> list[str]:
     reason = f", because {image['full_because']}" if image.get("full_because") else ""
     return [
         f"base backup {image['image']} in vault {image['vault']} ({image['url']}), {format_size(image['bytes'])}",
@@ -119,7 +132,7 @@ def backups(**flags: Any) -> None:
 
 def _list_server_vaults(client: AdminClient, name: str | None) -> list[Row]:
     summaries = []
-    for vault in client.rows("vaults") if name is None else [client.row_by_name("vaults", name)]:
+    for vault in client.rows(VAULTS) if name is None else [client.row_by_name(VAULTS, name)]:
         try:
             summaries.append(summarize_vault(client.row("vault_contents", vault["name"]) or {}, vault))
         except ToolFailed as error:
@@ -198,7 +211,7 @@ class VaultTask:
         self,
         request: Row,
         run_locally: Callable[[OpenedVault, RestoreProgressBar], object],
-        format_result: Callable[[str, Row], list[str]],
+        format_result: Callable[[str, Any], list[str]],
     ) -> NoReturn:
         """Runs the task and exits.
 
@@ -220,11 +233,11 @@ class VaultTask:
         lines = [line for name, result in results.items() for line in format_result(name, result)]
         self.output.done([*lines, f"{self._title} successful"], document)
 
-    def _run_on_server(self, request: Row) -> Row:
+    def _run_on_server(self, request: Row) -> TaskJob:
         request = {**request, "vaults": [] if self.vault_args.vault is None else [self.vault_args.vault]}
         with AdminClient(pop_connection_params(self._flags)) as client:
             try:
-                return client.run_job("backup_tasks", request, self._title, quiet=self.output.quiet)
+                return client.run_job(BACKUP_TASKS, request, self._title, quiet=self.output.quiet)
             except JobFailed as error:
                 self._warn_of_problems(error.row["result"] or {})
                 raise
@@ -278,7 +291,7 @@ def _parse_part(text: str) -> tuple[int, int]:
     return k, n
 
 
-def _format_verification(name: str, result: Row) -> list[str]:
+def _format_verification(name: str, result: VerifySummary) -> list[str]:
     counts = f"{_format_contents(result['images'], result['slices'], ', ')}, {plural(result['objects'], 'object')}"
     return [
         f"{name}: {counts}, {format_size(result['bytes'])}, {plural(result['rows'], 'row')} compared, no problems",
@@ -310,7 +323,7 @@ def drill(**flags: Any) -> None:
         task.run({"task": "drill"}, run_locally, _format_drill)
 
 
-def _format_drill(name: str, result: Row) -> list[str]:
+def _format_drill(name: str, result: DrillReport) -> list[str]:
     seconds = result["restore_seconds"]
     restored = f"{plural(result['rows'], 'row')} as of log index {result['log_index']}"
     indexes = result["indexes"]
@@ -343,7 +356,7 @@ def consolidate(**flags: Any) -> None:
         task.run({"task": "consolidate"}, run_locally, _format_consolidation)
 
 
-def _format_consolidation(name: str, result: Row) -> list[str]:
+def _format_consolidation(name: str, result: ConsolidationReport) -> list[str]:
     return [
         f"{name}: full backup {image['image']} from {image['parent']}, {format_size(image['stored_bytes'])}"
         for image in result["images"]
@@ -399,7 +412,7 @@ def expire(images: tuple[str, ...], dry_run: bool, **flags: Any) -> None:
         task.run({**request, "dry_run": dry_run}, run_locally, _format_expiry)
 
 
-def _format_expiry(name: str, result: Row) -> list[str]:
+def _format_expiry(name: str, result: DeletionReport) -> list[str]:
     action = "would delete" if result["dry_run"] else "deleted"
     consolidation = "would consolidate" if result["dry_run"] else "consolidated"
     return [
@@ -432,5 +445,5 @@ def hold(image: str, release: bool, **flags: Any) -> None:
         task.run({"task": action, "images": [image]}, run_locally, _format_hold)
 
 
-def _format_hold(name: str, result: Row) -> list[str]:
+def _format_hold(name: str, result: HoldReport) -> list[str]:
     return [f"{name}: {image} is {'held' if result['held'] else 'no longer held'}" for image in result["images"]]

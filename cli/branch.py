@@ -3,7 +3,7 @@
 import json
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -18,9 +18,13 @@ from rewinddb.cli.local_times import (
 )
 from rewinddb.cli.options import RECOVERY_TARGETS, client_options, combine, pop_connection_params, same_server
 from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, EXIT_USAGE, Output, format_table
+from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_duration, format_size, parse_duration_ms
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import BranchRow
 
 NEVER: Final = "never"
 MAX_LIFETIME_MS: Final = 50 * 365 * 86_400_000
@@ -80,12 +84,12 @@ def create(name: str, expires: str | None, **flags: Any) -> None:
             fields["expires"] = _expiry_time(expires)
         server = pop_connection_params(flags)
         with client_for_branch(server, fields.get("from")) as client:
-            if client.row("branches", name) is not None:
+            if client.row(BRANCHES, name) is not None:
                 raise ToolFailed(
                     f"The branch {name} already exists.", f"`{same_server('branch', 'reset', name)}` recreates it."
                 )
             with AdminClient(server) as cluster:
-                twins = [one["server"] for one in cluster.rows("branches") if one["name"] == name and "server" in one]
+                twins = [one["server"] for one in cluster.rows(BRANCHES) if one["name"] == name and "server" in one]
             row = create_branch(client, fields)
             host = branch_host(client, server, row)
         if twins:
@@ -173,7 +177,7 @@ def reset(name: str, expires: str | None, **flags: Any) -> None:
         server = pop_connection_params(flags)
         changes = {"reset": True} | ({} if expires is None else {"expires": _expiry_time(expires)})
         with client_for_branch(server, name) as client:
-            client.row_by_name("branches", name)
+            client.row_by_name(BRANCHES, name)
             query = system_table("branches").get(name).update(changes, return_changes="always")
             row = times_to_iso(client.write(f"reset the branch {name}", query)["changes"][0]["new_val"])
             host = branch_host(client, server, row)
@@ -187,8 +191,8 @@ def drop(name: str, **flags: Any) -> None:
     """Drop a branch, even if clients are connected to it."""
     output = Output(flags)
     with output.errors(), client_for_branch(pop_connection_params(flags), name) as client:
-        client.row_by_name("branches", name)
-        client.delete("branches", name)
+        client.row_by_name(BRANCHES, name)
+        client.delete(BRANCHES, name)
         output.done([f"branch {name} dropped"], {"dropped": name})
 
 
@@ -202,7 +206,7 @@ def _expiry_time(text: str) -> Any:
     return r.now().add(lifetime_ms / 1000)
 
 
-def _format_ready(row: Row, host: str, server: ConnectionParams) -> list[str]:
+def _format_ready(row: BranchRow, host: str, server: ConnectionParams) -> list[str]:
     tls_cert = server.tls_cert
     host_argument = "" if host in ("localhost", "127.0.0.1") and not tls_cert else f'host="{host}", '
     password = f', password="{row["password"]}"' if row.get("password") else ""
@@ -231,7 +235,7 @@ def _format_write_counts(result: Any) -> str:
     return ", ".join(parts) or "nothing changed"
 
 
-def _branch_cells(row: Row) -> tuple[str, ...]:
+def _branch_cells(row: BranchRow) -> tuple[str, ...]:
     if "port" not in row:
         return (row["name"], "", row["state"], "", "", "", "")
     return (
@@ -245,5 +249,6 @@ def _branch_cells(row: Row) -> tuple[str, ...]:
     )
 
 
-def _format_time_left(row: Row, now: datetime) -> str:
+def _format_time_left(row: BranchRow, now: datetime) -> str:
+    assert row["expires"] is not None
     return format_duration((datetime.fromisoformat(row["expires"]) - now).total_seconds(), nearest=True)

@@ -2,26 +2,33 @@
 
 import json
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.version_listing import MAX_ROW_CHARACTERS, format_change, format_changed_fields, format_field_path
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import truncate
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import BranchDiff, HookChange, IndexChange, KeyChange, Renaming, TableChanges
 
 MAX_LISTED_FIELDS: Final = 20
 INDENT: Final = " " * 4
 FIELD_CHANGES: Final = ("added", "removed", "changed")
 
+type Change = Renaming | TableChanges | IndexChange | HookChange
+
 
 def read_branch_diff(
     client: AdminClient, name: str, other: str | None = None, samples: int | None = None, *, quiet: bool
-) -> Row:
-    result: Row = client.search("branch_diffs", [name, other, {"samples": samples}], quiet=quiet, title="comparing")
+) -> BranchDiff:
+    result: BranchDiff = client.search(
+        "branch_diffs", [name, other, {"samples": samples}], quiet=quiet, title="comparing"
+    )
     return result
 
 
-def format_branch_diff(result: Row) -> Iterator[str]:
+def format_branch_diff(result: BranchDiff) -> Iterator[str]:
     first, second = result["from"], result["to"]
     if first["is_at_creation"]:
         yield f"{first['branch']} since its creation"
@@ -38,11 +45,11 @@ def format_branch_diff(result: Row) -> Iterator[str]:
         yield "no rows are shown, because one branch may have values that were masked in the other"
 
 
-def _name(change: Row) -> str:
+def _name(change: Change) -> str:
     return str(change["after"] or change["before"])
 
 
-def _format_renaming(change: Row) -> str:
+def _format_renaming(change: Change) -> str:
     """Returns "" for an object that has the same name on both sides."""
     before, after = change["before"], change["after"]
     if before is None or after is None:
@@ -50,7 +57,7 @@ def _format_renaming(change: Row) -> str:
     return "" if before == after else f"renamed from {before}"
 
 
-def _format_table(table: Row) -> str:
+def _format_table(table: TableChanges) -> str:
     parts = [_format_renaming(table)]
     if table["before"] is None or table["after"] is None:
         parts.append(plural(table["inserted"] + table["deleted"], "row"))
@@ -60,7 +67,7 @@ def _format_table(table: Row) -> str:
     return f"{_name(table)}: {', '.join(filter(None, parts)) or 'no rows changed'}"
 
 
-def _format_details(table: Row) -> Iterator[str]:
+def _format_details(table: TableChanges) -> Iterator[str]:
     for index in table["indexes"]:
         yield f"index {_name(index)} {_format_renaming(index) or 'changed'}: {_format_query(index['query'])}"
     if hook := table["write_hook"]:
@@ -79,7 +86,7 @@ def _format_details(table: Row) -> Iterator[str]:
         yield from _format_sample(sample)
 
 
-def _format_sample(sample: Row) -> Iterator[str]:
+def _format_sample(sample: KeyChange) -> Iterator[str]:
     line = f"{sample['change']:<8} {_format_value(sample['key'], MAX_ROW_CHARACTERS)}"
     old, new = sample.get("old_val"), sample.get("new_val")
     if old and new:

@@ -12,7 +12,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rewinddb.cli.admin_client import AdminClient, Row, system_table, times_to_iso
 from rewinddb.cli.branch_diff import read_branch_diff
@@ -20,9 +20,13 @@ from rewinddb.cli.branch_location import branch_host, client_for_branch
 from rewinddb.cli.certificate_scope import export_certificate
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import Output
+from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_duration
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import BranchDiff, BranchRow
 
 LEASE_S: Final = 600  # how long a temporary branch outlives its last renewal
 RENEW_INTERVAL_S: Final = 120.0
@@ -39,15 +43,15 @@ class RunOptions:
     shows_diff: bool = False
 
 
-def create_branch(client: AdminClient, fields: Row) -> Row:
+def create_branch(client: AdminClient, fields: Row) -> BranchRow:
     query = system_table("branches").insert(fields, return_changes=True)
-    row: Row = times_to_iso(client.write(f"create the branch {fields['name']}", query)["changes"][0]["new_val"])
+    row: BranchRow = times_to_iso(client.write(f"create the branch {fields['name']}", query)["changes"][0]["new_val"])
     return row
 
 
 def run_in_branch(
     command: Sequence[str], fields: Row, server: ConnectionParams, output: Output, options: RunOptions
-) -> tuple[int, Row | None]:
+) -> tuple[int, BranchDiff | None]:
     """Runs a command against a temporary branch with the given `fields`, and returns its exit code and any diff.
 
     Raises:
@@ -101,16 +105,16 @@ def _raise_or_warn(raises: bool, output: Output) -> Iterator[None]:
         output.warn(str(error))
 
 
-def _keep(client: AdminClient, branch: Row, output: Output) -> None:
+def _keep(client: AdminClient, branch: BranchRow, output: Output) -> None:
     """Replaces a temporary branch's lease with the lifetime that it was created with."""
     name, expires, until = branch["name"], None, ""
     if branch["expires"] is not None:
         lifetime = datetime.fromisoformat(branch["expires"]) - datetime.fromisoformat(branch["made"])
         expires, until = r.now().add(lifetime.total_seconds()), f" for {format_duration(lifetime.total_seconds())}"
-    if client.row("branches", name) is None:
+    if client.row(BRANCHES, name) is None:
         output.warn(f"The branch {name} cannot be kept: it was dropped while the command ran.")
         return
-    client.update("branches", name, {"expires": expires})
+    client.update(BRANCHES, name, {"expires": expires})
     password = f", with the password {branch['password']}" if branch.get("password") else ""
     output.warn(
         f"The command failed, so the branch {name} is kept{until} on port {branch['port']}{password}. "
@@ -121,7 +125,7 @@ def _keep(client: AdminClient, branch: Row, output: Output) -> None:
 
 def _check_used(client: AdminClient, name: str, *, has_failed: bool) -> None:
     """Raises ToolFailed unless a client has logged in to the branch, or if a refused login may explain a failure."""
-    row = client.row("branches", name)
+    row = client.row(BRANCHES, name)
     if row is None:
         raise ToolFailed(f"The branch {name} was dropped while the command ran, so its use is unknown.")
     if row.get("login_refused") and (has_failed or not row["used"]):
@@ -142,7 +146,7 @@ def _check_used(client: AdminClient, name: str, *, has_failed: bool) -> None:
 @contextmanager
 def temporary_branch(
     client: AdminClient, fields: Row, name_prefix: str, is_kept: Callable[[], bool] | None = None
-) -> Iterator[Row]:
+) -> Iterator[BranchRow]:
     """Creates a branch and yields its row. At the end, drops the branch unless it `is_kept`, and closes the client.
 
     If it may be kept, its row shows the server's default lifetime.
@@ -153,18 +157,18 @@ def temporary_branch(
         try:
             row = create_branch(client, {**fields, "name": name, **({} if is_kept else lease)})
             if is_kept:
-                client.update("branches", name, lease)
+                client.update(BRANCHES, name, lease)
             yield row
         finally:
             if not (is_kept and is_kept()):
-                client.delete("branches", name)
+                client.delete(BRANCHES, name)
 
 
 def renew_until(wait: Callable[[float], bool], client: AdminClient, name: str, output: Output) -> None:
     """Keeps extending a temporary branch's expiry time until `wait(timeout_s)` returns True."""
     while not wait(RENEW_INTERVAL_S):
         try:
-            client.update("branches", name, {"expires": r.now().add(LEASE_S)})
+            client.update(BRANCHES, name, {"expires": r.now().add(LEASE_S)})
         except ToolFailed as error:
             output.warn(f"The branch may be dropped soon: {error}")
 

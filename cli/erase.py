@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -10,10 +10,14 @@ from rewinddb.cli.admin_client import Row, connect_command
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options, table_argument, where_option
 from rewinddb.cli.output import EXIT_CODES, format_left_rows, format_table, print_message, warnings_of
+from rewinddb.cli.system_tables import ERASURES
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import RepairSelection
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import ErasureJob, Remainder
 
 ELSEWHERE = "Not covered: dumps, exports, log files, and vaults or data directories that this cluster does not manage."
 
@@ -46,9 +50,9 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
     request: Row = {"table": table, "copies": not flags["keep_copies"]}
     with connect_command(flags) as (output, client):
 
-        def run(is_dry: bool, **fields: Any) -> Row:
+        def run(is_dry: bool, **fields: Any) -> ErasureJob:
             row = {**request, "dry_run": is_dry, **fields}
-            return client.run_job("erasures", row, "erase", quiet=output.quiet, cancellation_hint=_cancellation_hint)
+            return client.run_job(ERASURES, row, "erase", quiet=output.quiet, cancellation_hint=_cancellation_hint)
 
         def are_known(readings: Sequence[Any]) -> list[bool]:
             """A key that was erased before counts, so that the same command completes an interrupted job."""
@@ -65,7 +69,7 @@ def erase(table: str, keys: tuple[str, ...], dry_run: bool, purge: bool, **flags
         output.done(list(format_erasure(row, resolved.typed)), row)
 
 
-def _confirm(preview: Row, keys: Sequence[str], where: Sequence[str]) -> None:
+def _confirm(preview: ErasureJob, keys: Sequence[str], where: Sequence[str]) -> None:
     warnings = warnings_of(preview, where)
     print_message("\n".join([*warnings, *preview.get("incomplete", ()), *format_erasure(preview, keys)]))
     click.echo("Erase the rows and delete that history? [y/N] ", nl=False, err=True)
@@ -77,14 +81,14 @@ def _confirm(preview: Row, keys: Sequence[str], where: Sequence[str]) -> None:
         raise ToolFailed("Nothing was erased.")
 
 
-def _cancellation_hint(row: Row) -> str:
+def _cancellation_hint(row: ErasureJob) -> str:
     if row["dry_run"] or row["state"] == "queued":
         return "Nothing was erased."
     is_erased = row["log_index"] and "where" not in row
     return f"The rows {'are' if is_erased else 'may be'} erased. The same command completes the job."
 
 
-def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
+def format_erasure(row: ErasureJob, keys: Sequence[str]) -> Iterator[str]:
     """Describes a finished row of the system table `erasures`. `keys` are those of the request, as typed."""
     is_dry = row["dry_run"]
     versions = row["versions"]
@@ -124,7 +128,7 @@ def format_erasure(row: Row, keys: Sequence[str]) -> Iterator[str]:
     yield ELSEWHERE
 
 
-def _purge_hint(row: Row) -> str:
+def _purge_hint(row: ErasureJob) -> str:
     if any(one["where"].startswith("cluster ") for one in row["remains"]):
         return "--purge removes them now, except from the cluster's files and any deleted objects."
     is_kept = any(one["what"].startswith("deleted objects") for one in row["remains"])
@@ -134,7 +138,7 @@ def _purge_hint(row: Row) -> str:
     return f"--purge removes them now{', except for ' if kept else ''}{' and '.join(kept)}."
 
 
-def _format_key(row: Row, at: int, key: str) -> str:
+def _format_key(row: ErasureJob, at: int, key: str) -> str:
     if not row.get("versions"):
         return f"The key {key} has no current row"
     if count := row["versions"][at]:
@@ -144,7 +148,7 @@ def _format_key(row: Row, at: int, key: str) -> str:
     return f"Key {key}: no versions"
 
 
-def _remainder_cells(remainder: Row) -> list[str]:
+def _remainder_cells(remainder: Remainder) -> list[str]:
     time = remainder["not_before"]
     until = remainder["until"] if time is None else f"{time} at the earliest: {remainder['until']}"
     return [remainder["where"], remainder["what"], until]

@@ -3,12 +3,12 @@
 import json
 from contextlib import nullcontext
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
-from rewinddb.cli.admin_client import AdminClient, Row
+from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.local_times import (
     TARGET,
@@ -34,6 +34,9 @@ from rewinddb.model.repair_selection import RepairSelection
 from rewinddb.model.row_conditions import describe_uncovered
 from rewinddb.model.selection import parse_name
 from rewinddb.server.jobs.pipe import ReportingPipe, SimplePipe
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import DiffReport, DocumentHistory
 
 MAX_VERSIONS: Final = 100_000
 
@@ -65,14 +68,14 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
         count = limit if limit is None or output.as_json else min(limit + 1, MAX_VERSIONS)
         opened = vault_args.open_for("latest", server)
 
-        def read(reading: Any, count: int | None) -> Row:
+        def read(reading: Any, count: int | None) -> DocumentHistory:
             if opened is not None or data_dir is not None:
                 with output.progress_bar("reading the log") as bar:
                     pipe = ReportingPipe(RestoreProgressBar(bar))
                     return _read_history_locally(opened, data_dir, table, reading, count, pipe)
             options = [] if count is None else [{"limit": count}]
             with AdminClient(server) as client:
-                found: Row = client.search("history", [*name, reading, *options], quiet=output.quiet)
+                found: DocumentHistory = client.search("history", [*name, reading, *options], quiet=output.quiet)
                 return found
 
         try:
@@ -85,7 +88,7 @@ def history(table: str, key: str, limit: int | None, data_dir: Path | None, **fl
 
 def _read_history_locally(
     opened: OpenedVault | None, data_dir: Path | None, table: str, key: Any, limit: int | None, pipe: SimplePipe
-) -> Row:
+) -> DocumentHistory:
     from rewinddb.backup.recovery.queries.restore_jobs import FindVersions, find_versions
     from rewinddb.backup.recovery.reading.history_source import HistorySource
     from rewinddb.backup.recovery.reading.local_log import LocalLogInfo
@@ -93,7 +96,7 @@ def _read_history_locally(
     vault = None if opened is None else opened.ref
     log = None if data_dir is None else LocalLogInfo.scan(data_dir / "log", now_ms())
     request = FindVersions(source=HistorySource(vault=vault, log=log), table=table, key=key, limit=limit)
-    result: Row = to_datum(find_versions(request, pipe))
+    result: DocumentHistory = to_datum(find_versions(request, pipe))
     return result
 
 
@@ -123,7 +126,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
             with AdminClient(server) as client:
                 fields = selection.as_fields()  # the previous release understands only the names by themselves
                 key = [start, end, *([fields] if selection.where else fields.values())]
-                result = client.search("differences", key, quiet=output.quiet, title="comparing")
+                result: DiffReport = client.search("differences", key, quiet=output.quiet, title="comparing")
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)
                 del table["keys"][max_keys:]
@@ -151,7 +154,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         output.done([*_format_diff(result), *format_gap_lines(result)], result, code)
 
 
-def _format_diff(result: Row) -> list[str]:
+def _format_diff(result: DiffReport) -> list[str]:
     start, end = (_format_position(result[side]["log_index"], result[side]["time"]) for side in ("from", "to"))
     lines = [f"from {start} to {end}"]
     for table in result["tables"]:

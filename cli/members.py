@@ -8,7 +8,7 @@ import secrets
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -19,11 +19,15 @@ from rewinddb.cli.output import EXIT_FAILED, EXIT_OK, Output, format_table, term
 from rewinddb.cli.status_reading import read_status, read_table
 from rewinddb.cli.stored_rows import format_held_history, format_kept_tables, kept_tables
 from rewinddb.cli.suggested_commands import complete_commands
+from rewinddb.cli.system_tables import MEMBERS
 from rewinddb.cli.wrapping import wrap_prose
 from rewinddb.model.errors import ToolFailed
 from rewinddb.model.formatting import format_size, format_time
 from rewinddb.model.suggestions import did_you_mean
 from rewinddb.server.cluster.health_labels import DAMAGED, PROBLEMS
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import IssueRow, MemberRow, VaultRow
 
 MAX_CLOCK_SKEW_MS: Final = 5000
 MAX_ISSUES_PER_TYPE: Final = 5
@@ -78,7 +82,7 @@ def status(**flags: Any) -> None:
     output.done([*lines, *format_issues(issues)], document, EXIT_OK if is_healthy else EXIT_FAILED)
 
 
-def format_storage(members: Sequence[Row]) -> Iterator[str]:
+def format_storage(members: Sequence[MemberRow]) -> Iterator[str]:
     """Describes the last checks, by the member that is furthest behind, and repaired damage."""
 
     def oldest(*times: Row | None) -> str:
@@ -94,7 +98,7 @@ def format_storage(members: Sequence[Row]) -> Iterator[str]:
             yield f"{_label(row)} found damage in {finding['file']} at {oldest(finding['time'])}. It is repaired."
 
 
-def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
+def vault_warnings(vaults: Sequence[VaultRow]) -> Iterator[str]:
     """Warns of each vault that does not last, and unless one is known to be off the data's disk."""
     yield from filter(None, (vault["storage_warning"] for vault in vaults))
     for vault in vaults:
@@ -116,7 +120,7 @@ def vault_warnings(vaults: Sequence[Row]) -> Iterator[str]:
             yield f"It is unknown whether the vault {vault['name']} is on the same disk as the data."
 
 
-def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
+def format_issues(issues: Sequence[IssueRow] | None) -> Iterator[str]:
     """Formats the rows of `current_issues`, critical ones first. None means that they could not be read."""
     if issues is None:
         yield "Issues are not shown: this user may not read the table `current_issues`."
@@ -131,10 +135,10 @@ def format_issues(issues: Sequence[Row] | None) -> Iterator[str]:
             yield f"{severity}: {len(texts) - MAX_ISSUES_PER_TYPE} more of type {issue_type}; --json shows all."
 
 
-def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leader: bool) -> Iterator[str]:
+def cluster_problems(members: Sequence[MemberRow], contacted: MemberRow | None, *, has_leader: bool) -> Iterator[str]:
     """Describes each problem. `contacted` is the row of the server that the command is connected to."""
-    quorum = (members[0].get("quorum") if members else None) or {}
-    is_lost = quorum.get("state") == "lost"
+    quorum = members[0].get("quorum") if members else None
+    is_lost = quorum is not None and quorum.get("state") == "lost"
     if not has_leader:
         cause = "a majority of the voters is unreachable" if is_lost else "an election is in progress"
         yield f"There is no leader: {cause}." if quorum else "There is no leader."
@@ -164,11 +168,11 @@ def cluster_problems(members: Sequence[Row], contacted: Row | None, *, has_leade
         yield f"{quorum['reachable']} of {quorum['voters']} voters are reachable: {outcome}."
 
 
-def _label(member: Row) -> str:
+def _label(member: MemberRow) -> str:
     return f"Member {member['id']} ({member['name']})"
 
 
-def format_members(members: Sequence[Row], width: int | None = None) -> list[str]:
+def format_members(members: Sequence[MemberRow], width: int | None = None) -> list[str]:
     """Formats the members as a table, without OPTIONAL_COLUMNS where it would be wider than `width`."""
     rows = [dict(zip(COLUMNS, _member_cells(member), strict=True)) for member in members]
     relevant = SINGLE_SERVER_COLUMNS if len(members) == 1 else COLUMNS  # the others serve to compare members
@@ -180,7 +184,7 @@ def format_members(members: Sequence[Row], width: int | None = None) -> list[str
     return lines
 
 
-def _member_cells(row: Row) -> tuple[str, ...]:
+def _member_cells(row: MemberRow) -> tuple[str, ...]:
     log = row["log"] or {}
     role = "leader" if row["is_leader"] else row["role"]
     if row["role"] == "learner" and row["wanted"] == "voter":
@@ -223,7 +227,7 @@ def member() -> None:
 def list_members(**flags: Any) -> None:
     """List the members."""
     with _connect({**flags, "quiet": False}) as (output, client):  # the list is all that the command does
-        members = read_table(client, "members")
+        members = read_table(client, MEMBERS)
         output.done(format_members(members, terminal_width()), members)
 
 
@@ -238,7 +242,7 @@ def invite(hours: float, learner: bool, **flags: Any) -> None:
     from rewinddb.server.cluster.join_protocol import SECRET_BYTES, Invitation, encode_token, invitation_key
 
     with _connect(flags) as (output, client):
-        members = read_table(client, "members")
+        members = read_table(client, MEMBERS)
         if not members:
             raise ToolFailed("The server has not registered its address yet; try again shortly.")
         secret, invitation_id = secrets.token_bytes(SECRET_BYTES), secrets.token_hex(8)
@@ -262,7 +266,7 @@ def invite(hours: float, learner: bool, **flags: Any) -> None:
 def promote(name: str, **flags: Any) -> None:
     """Make a learner a voter once it has caught up. MEMBER is an ID or a name."""
     with _connect(flags) as (output, client):
-        row = _find_member(read_table(client, "members"), name)
+        row = _find_member(read_table(client, MEMBERS), name)
         query = system_table("members").get(row["id"]).update({"wanted": "voter"})
         client.write_once(f"promote member {row['id']}", query)
         output.done([f"{_label(row)} is a voter."], {"promoted": row["id"]})
@@ -274,7 +278,7 @@ def promote(name: str, **flags: Any) -> None:
 def remove(name: str, **flags: Any) -> None:
     """Remove a member, running or lost. It can rejoin only as a new member, with an empty data directory."""
     with _connect(flags) as (output, client):
-        row = _find_member(read_table(client, "members"), name)
+        row = _find_member(read_table(client, MEMBERS), name)
         client.write_once(f"remove member {row['id']}", system_table("members").get(row["id"]).delete())
         output.done([f"{_label(row)} was removed from the cluster."], {"removed": row["id"]})
 
@@ -285,14 +289,14 @@ def remove(name: str, **flags: Any) -> None:
 def transfer_leadership(name: str | None, **flags: Any) -> None:
     """Transfer leadership to MEMBER, or to the voter with the longest log."""
     with _connect(flags) as (output, client):
-        members = read_table(client, "members")
+        members = read_table(client, MEMBERS)
         successor = _best_successor(members) if name is None else _find_member(members, name)
         member_id = successor["id"]
         query = system_table("members").get(member_id).update({"is_leader": True})
         client.write_once(f"transfer leadership to member {member_id}", query)
         deadline_s = time.monotonic() + TRANSFER_TIMEOUT_S
         while not any(
-            row["is_leader"] and row["id"] == member_id for row in read_table(client, "members", outdated=True)
+            row["is_leader"] and row["id"] == member_id for row in read_table(client, MEMBERS, outdated=True)
         ):
             if time.monotonic() >= deadline_s:
                 raise ToolFailed(f"Member {member_id} is not the leader yet; see `rewinddb status`.")
@@ -300,14 +304,14 @@ def transfer_leadership(name: str | None, **flags: Any) -> None:
         output.done([f"{_label(successor)} is the leader."], {"leads": member_id})
 
 
-def _best_successor(members: Sequence[Row]) -> Row:
+def _best_successor(members: Sequence[MemberRow]) -> MemberRow:
     eligible = [row for row in members if row["role"] == "voter" and not row["is_leader"] and row["health"] == "ok"]
     if not eligible:
         raise ToolFailed("No other member can become the leader now: there is no other healthy voter.")
     return max(eligible, key=lambda row: row.get("acknowledged", 0))
 
 
-def _find_member(members: Sequence[Row], id_or_name: str) -> Row:
+def _find_member(members: Sequence[MemberRow], id_or_name: str) -> MemberRow:
     matches = [row for row in members if id_or_name in (str(row["id"]), row["name"])]
     if len(matches) != 1:
         known = ", ".join(f"{row['id']} ({row['name']})" for row in members)

@@ -1,19 +1,22 @@
 """`rewinddb queries`: prints or resets the statistics for each shape of query."""
 
 from collections.abc import Iterator
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import click
 
-from rewinddb.cli.admin_client import Row, connect_command, system_table
+from rewinddb.cli.admin_client import connect_command, system_table
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options
 from rewinddb.cli.output import EXIT_CODES, format_table, terminal_width
+from rewinddb.cli.system_tables import QUERY_STATS
 from rewinddb.cli.wrapping import fits_width, wrap_hanging, wrap_indented
 from rewinddb.model.formatting import plural
 
-TABLE: Final = "query_stats"
-SORT_FIELDS: Final = {
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import QueryStatsRow
+
+SORT_FIELDS: Final[dict[str, Literal["total_sec", "mean_sec", "max_sec", "calls", "rows_read", "errors"]]] = {
     "total": "total_sec",
     "mean": "mean_sec",
     "max": "max_sec",
@@ -36,14 +39,14 @@ def queries(sort: str, limit: int, reset: bool, **flags: Any) -> None:
     """
     with connect_command(flags) as (output, client):
         if reset:
-            count = client.write("reset the statistics", system_table(TABLE).delete())["deleted"]
+            count = client.write("reset the statistics", system_table(QUERY_STATS).delete())["deleted"]
             output.done([f"Reset the statistics of {plural(count, 'shape')} of query."], {"reset": count})
-        rows = sorted(client.rows(TABLE), key=lambda row: -row[SORT_FIELDS[sort]])
+        rows = sorted(client.rows(QUERY_STATS), key=lambda row: -row[SORT_FIELDS[sort]])
         shown = rows[: limit or None]
         output.done(_format(shown, len(rows), terminal_width()), shown)
 
 
-def _format(rows: list[Row], count: int, width: int | None) -> Iterator[str]:
+def _format(rows: list[QueryStatsRow], count: int, width: int | None) -> Iterator[str]:
     if not rows:
         yield "No query has been recorded."
         return
@@ -65,7 +68,7 @@ def _format(rows: list[Row], count: int, width: int | None) -> Iterator[str]:
         yield from (f"  {query}" for query in advice)
 
 
-def _cells(row: Row) -> list[str]:
+def _cells(row: QueryStatsRow) -> list[str]:
     times = (f"{row[field] * 1000:,.2f}" for field in ("total_sec", "mean_sec", "max_sec"))
     counts = (f"{row[field]:,}" for field in ("rows_read", "rows_returned", "errors"))
     index = row["index"] or ("advised" if row["advice"] else "")

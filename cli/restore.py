@@ -45,6 +45,7 @@ from rewinddb.cli.output import (
     outcome_fields,
     warnings_of,
 )
+from rewinddb.cli.system_tables import RESTORES
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.vault_arguments import (
     OpenedVault,
@@ -67,6 +68,7 @@ if TYPE_CHECKING:
     from rewinddb.backup.recovery.reading.restore_plan import RestorePlan
     from rewinddb.backup.recovery.restore.partial_restore import PartialRestorePlan
     from rewinddb.backup.recovery.restore.restore_directory import NewCluster
+    from rewinddb.cli.rows import RestoreJob, TablePreview
 
 FILE: Final = PathArgument(exists=True, dir_okay=False)
 MAX_LISTED_KEYS: Final = 10
@@ -205,14 +207,14 @@ def _restore_into_server(
 
         def existed(keys: Sequence[Any]) -> list[bool]:
             preview = {**request, "keys": list(keys), "dry_run": True}
-            missing = client.run_job("restores", preview, "keys", quiet=output.quiet).get("not_there", ())
+            missing = client.run_job(RESTORES, preview, "keys", quiet=output.quiet).get("not_there", ())
             encoded = set(map(primary_key_bytes, missing))
             return [primary_key_bytes(key) not in encoded for key in keys]
 
         resolved = resolve_keys(typed_keys, "the table at the recovery target", existed)
         if typed_keys:
             request = {**request, "keys": resolved.keys}
-        row = resolved.added_to(client.run_job("restores", request, "restore", quiet=output.quiet))
+        row = resolved.added_to(client.run_job(RESTORES, request, "restore", quiet=output.quiet))
     output.notice(*notices)
     output.warn(*warnings_of(row, request.get("where", ())))
     if request["dry_run"]:
@@ -220,6 +222,7 @@ def _restore_into_server(
         notes = [*format_missing_keys(row.get("not_there", ())), *format_gap_lines(row)]
         method, left = _format_method(row, "would be"), format_left_rows(row)
         output.done([*row["lines"], *previews, *method, *left, *notes, *format_disk_estimate(row)], row)
+    assert row["seconds"] is not None  # it has finished
     rate = format_rate(row["rows"], row["seconds"])
     lines = [
         f"{', '.join(row['restored'])} as of log index {row['log_index']} ({row['moment']})",
@@ -235,7 +238,7 @@ def _restore_into_server(
     output.done(lines, row)
 
 
-def _format_method(row: Row, verb: str) -> list[str]:
+def _format_method(row: RestoreJob, verb: str) -> list[str]:
     """Says which tables a restore takes from the server's storage, and which it copies from the history."""
     revived, unchanged = row.get("revived", []), row.get("unchanged", [])
     if (row.get("rewritten") and len(unchanged) < len(row["effects"])) or "where" in row:
@@ -259,7 +262,7 @@ def _format_method(row: Row, verb: str) -> list[str]:
     return [" ".join(sentences)]
 
 
-def _format_preview(effect: Row, keys: list[Any] | None) -> list[str]:
+def _format_preview(effect: TablePreview, keys: list[Any] | None) -> list[str]:
     """Describes what a restore would do to one table."""
     subject = effect["table"]
     if keys is not None:

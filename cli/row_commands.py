@@ -4,12 +4,14 @@ from typing import Any
 
 import click
 
-from rewinddb.cli.admin_client import Row, connect_command
+from rewinddb.cli.admin_client import Row, Table, connect_command
 from rewinddb.cli.options import client_options
 from rewinddb.cli.output import EXIT_CODES
 
 
-def add_update_command(group: click.Group, command: str, table: str, changes: Row, outcome: str, summary: str) -> None:
+def add_update_command(
+    group: click.Group, command: str, table: Table[Any], changes: Row, outcome: str, summary: str
+) -> None:
     """Adds a subcommand that applies `changes`. `outcome` follows the row's name in its output."""
 
     @group.command(command, help=summary, epilog=EXIT_CODES)
@@ -21,7 +23,7 @@ def add_update_command(group: click.Group, command: str, table: str, changes: Ro
             output.done([f"{name} {outcome}"], client.row_by_name(table, name))
 
 
-def add_remove_command(group: click.Group, table: str, summary: str) -> None:
+def add_remove_command(group: click.Group, table: Table[Any], summary: str) -> None:
     @group.command("remove", help=summary, epilog=EXIT_CODES)
     @click.argument("name")
     @click.option("--dry-run", is_flag=True, help="Only check that it exists.")

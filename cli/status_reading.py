@@ -8,14 +8,18 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rethinkdb.errors import ReqlAvailabilityError, ReqlPermissionError, ReqlRuntimeError
 
-from rewinddb.cli.admin_client import AdminClient, Row, system_table
+from rewinddb.cli.admin_client import AdminClient, Row, Table, system_table
+from rewinddb.cli.system_tables import CURRENT_ISSUES, MEMBERS, OWN_ISSUES, VAULTS
 from rewinddb.dump.driver_client import ConnectionParams
 from rewinddb.model.errors import ToolFailed
 from rewinddb.server.cluster.health_labels import PROBLEMS
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import IssueRow, MemberRow, VaultRow
 
 MEMBER_TIMEOUT_S: Final = 12.0  # a login alone waits three seconds for a leader that does not confirm it
 LEADER_TIMEOUT_S: Final = 7.0  # for each query. By then, the member knows of a stall that had just begun
@@ -31,13 +35,13 @@ class ClusterStatus:
         unknown: A sentence for each thing that could not be learned.
     """
 
-    members: list[Row]
-    contacted: Row | None
+    members: list[MemberRow]
+    contacted: MemberRow | None
     has_leader: bool
-    issues: list[Row] | None = None
+    issues: list[IssueRow] | None = None
     processes: list[Row] = field(default_factory=list)
     restorable: list[Row] = field(default_factory=list)
-    vaults: list[Row] | None = None
+    vaults: list[VaultRow] | None = None
     unknown: list[str] = field(default_factory=list)
 
 
@@ -45,7 +49,7 @@ class _LeaderSilent(Exception):
     """The leader has not answered a query in time, or has failed it as unavailable."""
 
 
-def read_table(client: AdminClient, table: str, *, outdated: bool = False) -> list[Row]:
+def read_table[RowT = Row](client: AdminClient, table: Table[RowT], *, outdated: bool = False) -> list[RowT]:
     """Returns a system table's rows by ID. `outdated` reads the server's own state, which needs no leader."""
     query = system_table(table, read_mode="outdated") if outdated else system_table(table)
     return list(client.run(query.order_by("id"), f"read the table {table}"))
@@ -71,7 +75,7 @@ class _StatusReader:
         self._is_outdated = True
 
     def read(self, asks_leader: bool) -> ClusterStatus:
-        own_view = self._in_time(lambda: read_table(self._client, "members", outdated=True))
+        own_view = self._in_time(lambda: read_table(self._client, MEMBERS, outdated=True))
         server_id = self._in_time(lambda: self._client.server_id)
         contacted = next((row for row in own_view if row["server_id"] == server_id), None)
         leader = next((row for row in own_view if row["is_leader"]), None)
@@ -79,25 +83,25 @@ class _StatusReader:
         if leader is not None and asks_leader:
             self._is_outdated = False
             self._timeout_s = UNHEALTHY_LEADER_TIMEOUT_S if leader["health"] in PROBLEMS else LEADER_TIMEOUT_S
-            found.members = self._read("members") or []
-        found.issues = self._read("current_issues", ReqlPermissionError)
+            found.members = self._read(MEMBERS) or []
+        found.issues = self._read(CURRENT_ISSUES, ReqlPermissionError)
         if contacted is None:  # a proxy; the cluster behind it has answered
             self._add_proxy_issues(found)
         # The user may lack permission for these tables.
         found.processes = self._read("processes", ReqlRuntimeError) or []
         found.restorable = self._read("restorable", ReqlRuntimeError) or []
-        found.vaults = None if self._is_outdated else self._read("vaults", ReqlRuntimeError)
+        found.vaults = None if self._is_outdated else self._read(VAULTS, ReqlRuntimeError)
         with self._client:
             return found
 
     def _add_proxy_issues(self, found: ClusterStatus) -> None:
-        own, others = self._read("rewinddb_issues", ReqlRuntimeError), found.issues or []
+        own, others = self._read(OWN_ISSUES, ReqlRuntimeError), found.issues or []
         if own is None:
             found.unknown.append("The proxy's own issues are not shown: the table `rewinddb_issues` could not be read.")
         elif own:
             found.issues = [*others, *(one for one in own if one not in others)]
 
-    def _read(self, table: str, tolerated: type[Exception] | tuple[()] = ()) -> list[Row] | None:
+    def _read[RowT = Row](self, table: Table[RowT], tolerated: type[Exception] | tuple[()] = ()) -> list[RowT] | None:
         """Returns None if the driver raises `tolerated`."""
         try:
             return self._in_time(lambda: read_table(self._client, table, outdated=self._is_outdated))

@@ -9,6 +9,7 @@ from rewinddb.cli.admin_client import AdminClient
 from rewinddb.cli.click_classes import ExistingDataDir, SectionedCommand
 from rewinddb.cli.options import output_options, pop_connection_params
 from rewinddb.cli.output import EXIT_CODES, Output, RestoreProgressBar
+from rewinddb.cli.system_tables import MEMBERS
 from rewinddb.cli.vault_arguments import VaultArguments, vault_options
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import format_size, plural
@@ -52,7 +53,7 @@ def _check_members(client: AdminClient) -> Any:
         if "`rethinkdb.storage_checks` does not exist" not in error.message:
             raise
     problems = ["not checked: the server is a branch"]
-    members = [{"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows("members")]
+    members = [{"name": one["name"], "read_bytes": 0, "problems": problems} for one in client.rows(MEMBERS)]
     return {"members": members, "compared_index": None, "problems": [] if members else problems}
 
 

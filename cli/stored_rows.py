@@ -1,10 +1,12 @@
 """Describes the kept tables and the held history in the rows of `rethinkdb.members`."""
 
 from collections.abc import Iterator, Sequence
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from rewinddb.cli.admin_client import Row
 from rewinddb.model.formatting import format_size, format_time
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import MemberRow
 
 MAX_LISTED: Final = 10
 
@@ -16,7 +18,7 @@ class KeptTable(NamedTuple):
     size: int
 
 
-def kept_tables(members: Sequence[Row]) -> list[KeptTable]:
+def kept_tables(members: Sequence[MemberRow]) -> list[KeptTable]:
     """Returns the tables that any member still stores, newest first."""
     found = {
         (name := f"{kept['db']}.{kept['table']}", kept["log_index"]): KeptTable(
@@ -37,7 +39,7 @@ def format_kept_tables(tables: Sequence[KeptTable]) -> Iterator[str]:
         yield f"So are those of {len(rest)} more ({size}); `rewinddb member list --json` shows all."
 
 
-def format_held_history(members: Sequence[Row]) -> Iterator[str]:
+def format_held_history(members: Sequence[MemberRow]) -> Iterator[str]:
     sizes = {row["name"]: size for row in members if (size := row.get("disk", {}).get("held_history_bytes"))}
     if sizes:
         listed = ", ".join(f"{format_size(size)} on {name}" for name, size in sizes.items())

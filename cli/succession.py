@@ -8,8 +8,7 @@ from rewinddb.cli.admin_client import connect_command
 from rewinddb.cli.click_classes import SectionedCommand
 from rewinddb.cli.options import client_options
 from rewinddb.cli.output import EXIT_CODES
-
-TABLE = "role_changes"
+from rewinddb.cli.system_tables import ROLE_CHANGES
 
 
 @click.command(cls=SectionedCommand, epilog=EXIT_CODES)
@@ -21,7 +20,7 @@ def demote(**flags: Any) -> None:
     demotion.
     """
     with connect_command(flags) as (output, client):
-        row = client.run_job(TABLE, {"action": "demote"}, "demotion", quiet=output.quiet)
+        row = client.run_job(ROLE_CHANGES, {"action": "demote"}, "demotion", quiet=output.quiet)
     lines = [
         f"The cluster is read-only, and its vaults have every write up to log index {row['log_index']}",
         "Now run `rewinddb standby promote` on the standby",
@@ -40,7 +39,9 @@ def promote(discard: tuple[str, ...], **flags: Any) -> None:
     into a server, see `rewinddb standby promote`.
     """
     with connect_command(flags) as (output, client):
-        row = client.run_job(TABLE, {"action": "promote", "discard": list(discard)}, "promotion", quiet=output.quiet)
+        row = client.run_job(
+            ROLE_CHANGES, {"action": "promote", "discard": list(discard)}, "promotion", quiet=output.quiet
+        )
     output.warn(*row.get("warnings", ()))
     resumed = [f"It replicates {url} again"] if (url := row.get("resumed_source")) else []
     output.done(["This cluster is current, and accepts writes", *resumed, "promotion successful"], row)

@@ -3,13 +3,16 @@
 import json
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from rewinddb.cli.admin_client import AdminClient, Row
-from rewinddb.cli.output import parse_key
+from rewinddb.cli.admin_client import AdminClient
+from rewinddb.cli.output import omissions_of, parse_key
 from rewinddb.model.errors import ReqlError, ToolFailed
 from rewinddb.model.keys import primary_key_bytes
 from rewinddb.model.selection import TableName
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import ErasureJob, RestoreJob, UndoJob
 
 KEYS_PER_LOOKUP: Final = 500  # with two readings each, the most that a job accepts
 
@@ -28,9 +31,13 @@ class ResolvedKeys(NamedTuple):
     typed: list[str]
     omissions: list[str]
 
-    def added_to(self, row: Row) -> Row:
+    def added_to[JobT: (ErasureJob, RestoreJob, UndoJob)](self, row: JobT) -> JobT:
         """Returns the row of a job that lists the omissions too."""
-        return {**row, "incomplete": [*row.get("incomplete", ()), *self.omissions]} if self.omissions else row
+        if not self.omissions:
+            return row
+        extended = row.copy()
+        extended["incomplete"] = [*omissions_of(row), *self.omissions]
+        return extended
 
 
 def resolve_keys(typed: Sequence[str], subject: str, are_known: AreKnown) -> ResolvedKeys:

@@ -7,7 +7,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from io import TextIOWrapper
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
@@ -18,12 +18,16 @@ from rewinddb.cli.local_times import (
 )
 from rewinddb.cli.options import client_options, pop_connection_params, same_server, tag_option, where_option
 from rewinddb.cli.output import EXIT_CODES, Output, terminal_width, warnings_of
+from rewinddb.cli.system_tables import UNDOS
 from rewinddb.cli.typed_keys import resolve_keys
 from rewinddb.cli.undo_report import format_equivalent_restore, format_undo
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import plural
 from rewinddb.model.repair_selection import SELECTORS, RepairSelection
 from rewinddb.operating_system.publishing import publish_file
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import ConflictPage, EquivalentRestore, UndoJob
 
 
 @click.command("undo", cls=SectionedCommand, epilog=EXIT_CODES)
@@ -89,9 +93,10 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             "keep_conflicts": None if file is None else True,
         }
     )
-    output, announced = Output(flags), list[Row]()
+    output = Output(flags)
+    announced: list[EquivalentRestore] = []
 
-    def announcement(row: Row) -> list[str]:
+    def announcement(row: UndoJob) -> list[str]:
         if "equivalent_restore" not in row or announced or output.quiet or output.as_json:
             return []
         announced.append(row["equivalent_restore"])
@@ -126,7 +131,7 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
             request["keys"] = resolved.keys
         with nullcontext() if file is None else _replacing(file) as handle:
             row = client.run_job(
-                "undos",
+                UNDOS,
                 request,
                 "undo",
                 quiet=output.quiet,
@@ -142,21 +147,22 @@ def undo(queries: tuple[str, ...], keys: tuple[str, ...], file: Path | None, **f
         lines = list(format_undo(row, terminal_width()))
         if exported is not None:
             lines += ["", f"{plural(exported, 'conflict', grouped=True)} written to {file}."]
+        document: Row = {**resolved.added_to(row)}
         if row["dry_run"] and row["taken_back"]:
-            row["command"] = same_server("undo", *_previewed_arguments(row, resolved.typed, file))
-            lines += ["", f"To carry this out: {row['command']}"]
-        output.done(lines, resolved.added_to(row))
+            document["command"] = same_server("undo", *_previewed_arguments(row, resolved.typed, file))
+            lines += ["", f"To carry this out: {document['command']}"]
+        output.done(lines, document)
 
 
 def _were_written(client: AdminClient, request: Row, keys: Sequence[Any]) -> list[bool]:
     selection = {name: value for name, value in request.items() if name in (*SELECTORS, "since", "until")}
-    found = client.run_job("undos", {**selection, "keys": list(keys), "atomic": False, "dry_run": True}, "", quiet=True)
+    found = client.run_job(UNDOS, {**selection, "keys": list(keys), "atomic": False, "dry_run": True}, "", quiet=True)
     return [at not in found.get("not_written", ()) for at in range(len(keys))]
 
 
-def _previewed_arguments(row: Row, keys: Sequence[str], file: Path | None) -> Iterator[object]:
+def _previewed_arguments(row: UndoJob, keys: Sequence[str], file: Path | None) -> Iterator[object]:
     """Yields the arguments that select what a preview did. Its row has the times as the server resolved them."""
-    values = {**row, "by": row["user"], "keys": list(keys), "file": file, "dry_run": None}
+    values: Row = {**row, "by": row["user"], "keys": list(keys), "file": file, "dry_run": None}
     values["tags"] = [f"{name}={value}" for name, value in row.get("tags", {}).items()]
     yield from row["queries"]
     for option in undo.params:
@@ -170,7 +176,7 @@ def _previewed_arguments(row: Row, keys: Sequence[str], file: Path | None) -> It
                 yield from (option.opts[0], one)
 
 
-def cancellation_hint(row: Row) -> str:
+def cancellation_hint(row: UndoJob) -> str:
     if row["dry_run"] or (not row["undo"] and row["state"] == "queued"):
         return "Nothing was changed."
     if row["into"]:
@@ -195,13 +201,13 @@ def _replacing(file: Path) -> Iterator[TextIO]:
         text.detach()  # flushes, and leaves closing to `publish_file`
 
 
-def _export_conflicts(client: AdminClient, request: Row, row: Row, handle: TextIO) -> int:
+def _export_conflicts(client: AdminClient, request: Row, row: UndoJob, handle: TextIO) -> int:
     """Writes all conflicts of a finished undo as JSON Lines, and returns their number."""
     count = _write_conflicts(client, row["id"], handle)
     if count is None:  # a restart or failover lost the list; the conflicts are still there, so a dry run finds them
         dry_run = {name: value for name, value in request.items() if name != "into"} | {"dry_run": True}
         dry_run |= without_none({"since": row["since"], "until": row["until"]})
-        count = _write_conflicts(client, client.run_job("undos", dry_run, "conflicts", quiet=True)["id"], handle)
+        count = _write_conflicts(client, client.run_job(UNDOS, dry_run, "conflicts", quiet=True)["id"], handle)
     if count is None:
         raise ToolFailed(
             "The undo has finished, but the server lost the list of its conflicts.",
@@ -214,9 +220,11 @@ def _write_conflicts(client: AdminClient, undo_id: str, handle: TextIO) -> int |
     """Returns None if the server does not have the whole list."""
     handle.seek(0)
     handle.truncate()
-    count, offset = 0, 0
+    count = 0
+    offset: int | None = 0
     while offset is not None:
-        page = client.run(system_table("undo_conflicts").get([undo_id, offset]).default({}), "read the conflicts")
+        query = system_table("undo_conflicts").get([undo_id, offset]).default({})
+        page: ConflictPage = client.run(query, "read the conflicts")
         if not page:
             return None
         handle.writelines(json.dumps(conflict, ensure_ascii=False) + "\n" for conflict in page["conflicts"])

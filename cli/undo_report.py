@@ -8,14 +8,16 @@ import json
 import shlex
 from collections.abc import Iterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
-from rewinddb.cli.admin_client import Row
 from rewinddb.cli.options import same_server
 from rewinddb.cli.output import format_disk_estimate, format_left_rows, format_table
 from rewinddb.cli.wrapping import wrap_hanging, wrap_indented, wrap_prose
 from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import is_shortened_sample, shorten_compared, truncate
+
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import EquivalentRestore, FieldSample, UndoJob, UndoneQuery
 
 MAX_LISTED_QUERIES: Final = 10
 MAX_LISTED_CONFLICTS: Final = 20
@@ -27,7 +29,6 @@ LABELS: Final = {"": "(the row)", "...": "(other fields)"}
 CONFLICT_COLUMNS: Final = ("FIELD", "ROWS", "ROW", "BEFORE", "QUERY", "NOW")
 UNIQUE_FIELD: Final = "(unique index "  # the start of the field of a conflict with a unique index
 SIDES: Final = ("before", "after", "now")  # a conflicting value before the query, after it, and at present
-OUTCOMES: Final = {"changed": "reverted", "inserted": "restored", "deleted": "deleted"}  # by counter
 VALUE_COLUMNS: Final = ("FIELD", "MOST OFTEN WRITTEN", "ROWS", "ANOTHER VALUE")
 MAX_SUGGESTED_VALUES: Final = 3
 DOMINANCE_FACTOR: Final = 3  # by which a value of a minority of the rows must outnumber the next one
@@ -38,10 +39,12 @@ SKIP_REASONS: Final = {
     "moved_item": "whose array gained, lost or replaced items. Name the whole array, without a position",
 }
 
+type Side = Literal["before", "after", "now", "then"]
+
 _count = partial(plural, grouped=True)
 
 
-def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
+def format_undo(row: UndoJob, width: int | None = None) -> Iterator[str]:
     """Describes a finished row of the system table `undos`."""
     queries = row["taken_back"]
     if not queries:
@@ -90,7 +93,7 @@ def format_undo(row: Row, width: int | None = None) -> Iterator[str]:
         yield from _format_duplicates(duplicates, row["conflicts"])
     if row["into"] and not row["dry_run"]:
         yield from ("", f"{row['into']} has the reverted rows. Nothing else was changed.")
-    elif row["undo"] and any(row[counter] for counter in OUTCOMES):
+    elif row["undo"] and any(_rows_by_outcome(row).values()):
         yield from ("", f"To reverse this: {same_server('undo', row['undo'])}")
 
 
@@ -98,7 +101,7 @@ def _fitted_table(width: int | None, header: Sequence[str], rows: Iterator[Seque
     return [part for line in format_table(header, rows) for part in wrap_hanging(line, width)]
 
 
-def format_equivalent_restore(restore: Row) -> list[str]:
+def format_equivalent_restore(restore: EquivalentRestore) -> list[str]:
     """Describes the field `equivalent_restore`, which is known long before a large preview ends."""
     return [
         f"This undo covers most of {restore['table']}, and nobody has written to the table since.",
@@ -108,22 +111,23 @@ def format_equivalent_restore(restore: Row) -> list[str]:
     ]
 
 
-def _format_omissions(row: Row) -> Iterator[str]:
+def _format_omissions(row: UndoJob) -> Iterator[str]:
     """Yields a line for each kind of row or write that is not reverted."""
     if blocked := row.get("blocked"):
         yield f"{_count(blocked, 'unchanged row')} cannot be reverted, for the reasons below."
-    for label, field in (("Skipped", "skipped"), ("Among the reverted", "partly_skipped")):
-        for reason, rows in row.get(field, {}).items():
+    for label, skipped in (("Skipped", row.get("skipped", {})), ("Among the reverted", row.get("partly_skipped", {}))):
+        for reason, rows in skipped.items():
             yield f"{label}: {_count(rows, 'row')} {SKIP_REASONS.get(reason, reason)}."
-    for side in ("before", "after"):
-        writes = row.get(f"writes_{side}", {})
+    for side, writes in (("before", row.get("writes_before")), ("after", row.get("writes_after"))):
+        if not writes:
+            continue
         if "source" in row and writes.get("rows"):
             yield f"Not selected: {_count(writes['rows'], 'write')} to the table {side} this period."
         elif writes.get("searched_to") and not writes["rows"]:
             yield f"The log {side} {writes['searched_to']} was not fully searched for other writes of this shape."
 
 
-def _format_written_values(row: Row) -> Iterator[str]:
+def _format_written_values(row: UndoJob) -> Iterator[str]:
     """Lists the written value that dominates each field, and suggests `--value` where it would narrow the undo."""
     cells, hints = [], []
     totals = dict(row["fields"])
@@ -150,7 +154,7 @@ def _dominates(counts: list[int], rows: int) -> bool:
     return top > 1 and (2 * top >= rows or top >= DOMINANCE_FACTOR * second)
 
 
-def _format_duplicates(counts: dict[str, int], conflicts: list[Row]) -> Iterator[str]:
+def _format_duplicates(counts: dict[str, int], conflicts: list[FieldSample]) -> Iterator[str]:
     for field, rows in counts.items():
         yield from ("", f"{_count(rows, 'row')} not reverted, because another row has the same key {field}:")
         for one in [conflict for conflict in conflicts if conflict["field"] == field][:MAX_LISTED_QUERIES]:
@@ -164,7 +168,7 @@ def _format_kept(kept: list[str], more: int) -> str:
     return f"{_count(total, 'atomic query', 'atomic queries')} kept whole, because a part cannot be reverted: {names}."
 
 
-def _format_origin(query: Row) -> str:
+def _format_origin(query: UndoneQuery) -> str:
     origin = " from ".join(filter(None, (query["user"], query["address"]))) or "An unknown user"
     label = f"query {query['query']}" if query["queries"] == 1 else f"{query['queries']:,} queries"
     if "addresses" in query:
@@ -175,14 +179,18 @@ def _format_origin(query: Row) -> str:
     return f"{origin} wrote {_count(query['rows'], 'row')} {period} ({label})"
 
 
-def _format_period(query: Row) -> str:
+def _format_period(query: UndoneQuery) -> str:
     return f"from {query['time']} to {query['until']}"
 
 
-def _format_counts(row: Row) -> str:
+def _rows_by_outcome(row: UndoJob) -> dict[str, int]:
+    return {"reverted": row["changed"], "restored": row["inserted"], "deleted": row["deleted"]}
+
+
+def _format_counts(row: UndoJob) -> str:
     auxiliary = "would be " if row["dry_run"] or row["into"] else ""
     partly = row.get("partly_reverted", 0)
-    totals = {outcome: row[counter] for counter, outcome in OUTCOMES.items()} | {"partly reverted": partly}
+    totals = _rows_by_outcome(row) | {"partly reverted": partly}
     totals["reverted"] -= partly
     if not (counts := [(rows, outcome) for outcome, rows in totals.items() if rows]):
         return f"No row {auxiliary or 'was '}changed."
@@ -203,7 +211,7 @@ def _by_rows(counts: dict[str, int]) -> list[str]:
 
 
 def _sample_cells(
-    counts: dict[str, int], samples: list[Row], sides: Sequence[str], max_examples: int
+    counts: dict[str, int], samples: list[FieldSample], sides: Sequence[Side], max_examples: int
 ) -> Iterator[tuple[str, ...]]:
     for field in _by_rows(counts):
         examples = [sample for sample in samples if sample["field"] == field][:max_examples]
@@ -216,7 +224,7 @@ def _sample_cells(
             heading = ("", "")
 
 
-def _format_side(sample: Row, side: str) -> str:
+def _format_side(sample: FieldSample, side: Side) -> str:
     if side not in sample:
         return "-"
     if not sample["field"]:
@@ -229,7 +237,7 @@ def _format_key(key: Any) -> str:
     return truncate(json.dumps(key, ensure_ascii=False), MAX_KEY_CHARACTERS)
 
 
-def _selection_hint(row: Row) -> str:
+def _selection_hint(row: UndoJob) -> str:
     """Suggests `--field` or `--ignore`. Returns "" if neither would help, or if one is in use already."""
     if row.get("only_fields") or row.get("ignore_fields"):
         return ""
@@ -242,7 +250,7 @@ def _selection_hint(row: Row) -> str:
     return ""
 
 
-def _conflict_hints(row: Row) -> Iterator[str]:
+def _conflict_hints(row: UndoJob) -> Iterator[str]:
     conflicts = row["conflicts"]
     refused = {name for name in row["in_conflict"] if name.startswith("(") and name.endswith(")")}
     if refused:

@@ -7,7 +7,7 @@ import base64
 import os
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 from uuid import uuid4
 
 import click
@@ -29,6 +29,7 @@ from rewinddb.cli.output import EXIT_CODES, EXIT_FAILED, EXIT_OK, Output
 from rewinddb.cli.retention import NO_RULE, format_retention, pop_retention, retention_options, retention_update_options
 from rewinddb.cli.row_commands import add_remove_command, add_update_command
 from rewinddb.cli.suggested_commands import complete_commands
+from rewinddb.cli.system_tables import BACKUP_TASKS, OWN_ISSUES, SCHEDULES, VAULTS
 from rewinddb.cli.vault_arguments import VaultArguments, split_names, vault_options
 from rewinddb.cli.vault_listing import format_state, format_status
 from rewinddb.dump.driver_client import PermissionDenied, r
@@ -39,6 +40,9 @@ from rewinddb.operating_system.ownership import secret_mode
 from rewinddb.operating_system.paths import exists
 from rewinddb.operating_system.publishing import publish_file
 
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import ScheduleRow, SyncReport, VaultRow
+
 PROBE_TIMEOUT_S: Final = 15.0
 STARTING: Final = "starting"
 CHECKING: Final = "checking"
@@ -46,7 +50,6 @@ AWAITING_BACKUP: Final = "awaiting backup"
 OK: Final = "ok"
 UNUSABLE: Final = {"refused": "was refused", "unavailable": "cannot be written to"}  # by state
 ACTIONS: Final = ("backup", "verify", "drill", "expire", "consolidate", "synthesise", "sync", "look")
-SCHEDULES: Final = "backup_schedules"
 
 Check = tuple[str, str]
 """What was checked, and the reason for failure or ""."""
@@ -105,17 +108,17 @@ def add(name: str, url: str, environment: tuple[str, ...], level: int | None, op
         output.done([*_format_vault(row), f"vault {name} added"], row)
 
 
-def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIMEOUT_S) -> Row:
+def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIMEOUT_S) -> VaultRow:
     """Adds a vault and returns its row once all servers have probed it and it has a backup, or after `timeout_s`.
 
     The vault is removed again if it is unusable, or if this fails or is interrupted.
     """
     keep, is_directory = False, local_directory(fields["url"]) is not None
     try:
-        client.insert("vaults", fields)
+        client.insert(VAULTS, fields)
         deadline_s = time.monotonic() + timeout_s
         while True:
-            row = client.row_by_name("vaults", fields["name"])
+            row = client.row_by_name(VAULTS, fields["name"])
             is_probed = (
                 row["state"] not in (STARTING, AWAITING_BACKUP) and CHECKING not in row.get("servers", {}).values()
             )
@@ -127,7 +130,7 @@ def add_and_probe(client: AdminClient, fields: Row, timeout_s: float = PROBE_TIM
             time.sleep(POLL_INTERVAL_S)
     finally:
         if not keep:
-            client.delete("vaults", fields["id"])
+            client.delete(VAULTS, fields["id"])
 
 
 def _parse_url(text: str) -> str:
@@ -143,7 +146,7 @@ def _parse_environment(texts: tuple[str, ...]) -> dict[str, str]:
     return dict(text.split("=", 1) for text in texts)
 
 
-def _format_vault(row: Row) -> list[str]:
+def _format_vault(row: VaultRow) -> list[str]:
     encryption = "encrypted" if row.get("key_file") or row.get("passphrase_file") else "not encrypted"
     return [
         f"{row['name']}: {row['url']}, {format_status(row)}, {encryption}",
@@ -162,13 +165,13 @@ def update(name: str, **flags: Any) -> None:
     """
     output, changes = Output(flags), pop_retention(flags)
     with output.errors(), AdminClient(pop_connection_params(flags)) as client:
-        row = client.row_by_name("vaults", name)
+        row = client.row_by_name(VAULTS, name)
         if not changes:
             example = same_server("vault", "update", name, "--window-days", 14)
             raise BadSetting(f"No change of the vault {name} is given.", f"For example, run `{example}`.")
         policy = {field: value for field, value in {**(row["retention"] or {}), **changes}.items() if value != NO_RULE}
-        client.update("vaults", row["id"], {"retention": r.literal(policy or None)})
-        row = client.row_by_name("vaults", name)
+        client.update(VAULTS, row["id"], {"retention": r.literal(policy or None)})
+        row = client.row_by_name(VAULTS, name)
         _warn_if_declared_otherwise(output, client, name)
         for line in (*_format_vault(row), f"vault {name} updated"):
             output.result(line)
@@ -180,7 +183,7 @@ def update(name: str, **flags: Any) -> None:
 
 def _warn_if_declared_otherwise(output: Output, client: AdminClient, name: str) -> None:
     try:
-        issues = client.rows("rewinddb_issues")
+        issues = client.rows(OWN_ISSUES)
     except PermissionDenied as error:
         output.warn(f"vault {name} is not compared with the settings file. {error.message}")
         return
@@ -194,7 +197,7 @@ def _warn_if_declared_otherwise(output: Output, client: AdminClient, name: str) 
 def list_vaults(**flags: Any) -> None:
     """List the server's vaults and the state of log archiving."""
     with connect_command(flags) as (output, client):
-        rows = client.rows("vaults")
+        rows = client.rows(VAULTS)
         output.done(
             [line for row in rows for line in _format_vault(row)] or ["The server has no vaults."], {"vaults": rows}
         )
@@ -224,11 +227,11 @@ def check(name: str | None, **flags: Any) -> None:
         )
 
 
-def started_vaults(client: AdminClient, name: str | None) -> list[Row]:
+def started_vaults(client: AdminClient, name: str | None) -> list[VaultRow]:
     """Returns the vaults once archiving has started, which takes a moment after a restart, or after a timeout."""
     deadline_s = time.monotonic() + PROBE_TIMEOUT_S
     while True:
-        rows = [client.row_by_name("vaults", name)] if name else client.rows("vaults")
+        rows = [client.row_by_name(VAULTS, name)] if name else client.rows(VAULTS)
         if all(row["state"] != STARTING for row in rows) or time.monotonic() >= deadline_s:
             return rows
         time.sleep(POLL_INTERVAL_S)
@@ -240,7 +243,7 @@ def _format_check(label: str, reason: str) -> str:
 
 
 # Scripts identify a check in the JSON output by its label, so the labels must not change.
-def _check_server_vault(client: AdminClient, row: Row) -> list[Check]:
+def _check_server_vault(client: AdminClient, row: VaultRow) -> list[Check]:
     name, missing = row["name"], row["missing"]
     trouble = f"{format_state(row)}, {row['error']}" if row["error"] else format_state(row)
     checks = [
@@ -274,7 +277,7 @@ def _check_promises(client: AdminClient, name: str) -> list[Check]:
     """Returns a failed check for each thing that the server knows the vault to lack."""
     labels = {"backup_lost": "keeps its history", "backup_vault_unconfirmed": "is the place that was named"}
     try:
-        issues = client.rows("rewinddb_issues")
+        issues = client.rows(OWN_ISSUES)
     except ToolFailed as error:  # the other checks need fewer permissions
         click.echo(f"Warning: vault {name} is not compared with its policy. {error.message}", err=True)
         return []
@@ -304,8 +307,8 @@ def sync(source: str, target: str, **flags: Any) -> None:
     """Copy missing base backups and log segments from the vault FROM to the vault TO."""
     with connect_command(flags) as (output, client):
         request = {"task": "sync", "vaults": [source], "to": target}
-        row = client.run_job("backup_tasks", request, "sync", quiet=output.quiet)
-        result = (row["result"] or {}).get(source, {})
+        row = client.run_job(BACKUP_TASKS, request, "sync", quiet=output.quiet)
+        result = cast("SyncReport", (row["result"] or {}).get(source, {}))
         copied = f"{plural(result['images'], 'base backup')}, {plural(result['objects'], 'object')}"
         output.done([f"{source} to {target}: {copied}, {format_size(result['bytes'])}", "sync successful"], row)
 
@@ -385,7 +388,7 @@ def add_schedule(name: str, selected: tuple[str, ...], vaults: tuple[str, ...], 
         output.done([_format_schedule(row), f"schedule {name} added"], row)
 
 
-def _format_schedule(row: Row) -> str:
+def _format_schedule(row: ScheduleRow) -> str:
     task = " ".join([*(["full"] if row.get("full") else []), str(row["action"]), *row["databases"], *row["tables"]])
     next_run = f", next {row['next_run']}" if row["next_run"] else ""
     runs = plural(row["runs"], "run") + ("" if row["enabled"] else ", paused")

@@ -17,10 +17,11 @@ from rewinddb.backup.vaults.format.vault import LABEL, DamagedLabel, Vault
 from rewinddb.backup.vaults.format.vault_contents import IMAGES
 from rewinddb.backup.vaults.planning.recovery_target import RecoveryTarget, parse_recovery_target
 from rewinddb.backup.vaults.planning.vault_time import log_end_ms
-from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient, Row
+from rewinddb.cli.admin_client import POLL_INTERVAL_S, AdminClient
 from rewinddb.cli.click_classes import VAULT, PathArgument, SectionOption
 from rewinddb.cli.options import combine
 from rewinddb.cli.output import print_message
+from rewinddb.cli.system_tables import VAULTS
 from rewinddb.cli.vault_listing import format_state
 from rewinddb.dump.driver_client import ConnectionParams, PermissionDenied
 from rewinddb.model.errors import BadSetting, ToolFailed, UnfitArchive
@@ -29,6 +30,7 @@ from rewinddb.model.selection import parse_name
 
 if TYPE_CHECKING:
     from rewinddb.backup.vaults.format.access import VaultAccess, VaultRef
+    from rewinddb.cli.rows import VaultRow
 
 ARCHIVING_STATES: Final = ("ok", "starting", "awaiting backup")  # the vault will soon have the latest changes
 ARCHIVE_TIMEOUT_S: Final = 10.0
@@ -165,13 +167,13 @@ def _end_retries_on_interrupt() -> None:
             signal.signal(number, partial(interrupt, handler))
 
 
-def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> Row:
+def _wait_for_vault(client: AdminClient, name: str, target: RecoveryTarget) -> VaultRow:
     """Returns a vault's row once it has all changes up to now. Raises ToolFailed rather than restore an older state."""
     if target.index is not None or target.time_ms is not None or target.image is not None:
-        return client.row_by_name("vaults", name)  # planning the restore checks that the vault has such a target
+        return client.row_by_name(VAULTS, name)  # planning the restore checks that the vault has such a target
     started_s = time.monotonic()
     while True:
-        row = client.row_by_name("vaults", name)
+        row = client.row_by_name(VAULTS, name)
         waited_s = time.monotonic() - started_s
         if row["gap"] is not None and row["gap"] <= waited_s:
             return row

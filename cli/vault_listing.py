@@ -1,15 +1,18 @@
 """Builds and formats the output of `rewinddb backups`. The text is derived from the document that --json prints."""
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from rewinddb.cli.admin_client import Row
 from rewinddb.cli.retention import format_retention
 from rewinddb.model.formatting import format_size, format_time, plural
 
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import LastCheck, StoredImage, VaultRow
+
 _STATUS_FIELDS: Final = ("state", "error", "gap", "shipped_index", "required", "missing", "retention")
 
 
-def summarize_vault(contents: Row, vault: Row | None) -> Row:
+def summarize_vault(contents: Row, vault: VaultRow | None) -> Row:
     """Returns the document for one vault.
 
     Args:
@@ -38,7 +41,7 @@ def summarize_vault(contents: Row, vault: Row | None) -> Row:
     return summary
 
 
-def summarize_unreachable_vault(vault: Row, error: str) -> Row:
+def summarize_unreachable_vault(vault: VaultRow, error: str) -> Row:
     summary = {name: vault[name] for name in ("name", "url", *_STATUS_FIELDS)}
     return {**summary, "error": error, "images": [], "restorable": [], "log": None, "damaged": []}
 
@@ -87,12 +90,12 @@ def format_vault(summary: Row) -> list[str]:
     return lines
 
 
-def format_state(vault: Row) -> str:
+def format_state(vault: VaultRow | Row) -> str:
     """Words the `state` of a vault for a message. The field itself must not change, because scripts compare it."""
     return str(vault["state"]).replace("a new image", "a new base backup")
 
 
-def format_status(vault: Row) -> str:
+def format_status(vault: VaultRow | Row) -> str:
     """Formats the state of log archiving, from a row of `vaults` or a vault's summary."""
     parts = [format_state(vault)]
     if vault["error"]:
@@ -107,7 +110,7 @@ def format_status(vault: Row) -> str:
     return ", ".join(parts)
 
 
-def format_check(check: Row) -> str:
+def format_check(check: LastCheck) -> str:
     parts = [str(check["time"]), str(check["state"])]
     if check["depth"]:
         parts.append(f"depth {check['depth']}")
@@ -141,5 +144,5 @@ def _format_image(image: Row) -> list[str]:
     return lines
 
 
-def format_kind(image: Row) -> str:
+def format_kind(image: StoredImage | Row) -> str:
     return f"incremental, depends on {image['depends_on']}" if image.get("depends_on") else "full"

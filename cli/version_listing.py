@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from rewinddb.backup.vaults.planning.replication_gaps import format_gap_lines
 from rewinddb.cli.admin_client import Row, times_to_iso
@@ -14,6 +14,13 @@ from rewinddb.model.formatting import plural
 from rewinddb.model.shortening import shorten_compared, truncate
 from rewinddb.model.tags import format_tags, label_of
 
+if TYPE_CHECKING:
+    from rewinddb.cli.rows import DocumentHistory, VersionRow
+
+    class ListedVersion(VersionRow):
+        is_target: bool  # no later write of its log entry has replaced it
+
+
 MAX_ROW_CHARACTERS: Final = 200
 MAX_VALUE_CHARACTERS: Final = 60
 MAX_FIELDS: Final = 20  # listed per version
@@ -22,7 +29,7 @@ MIN_CHANGE_WIDTH: Final = 30
 RESTRICTED: Final = "Not shown: tables, or earlier names of a table, on which this user lacks `read` or `history`."
 
 
-def format_history(result: Row, limit: int | None, width: int | None) -> list[str]:
+def format_history(result: DocumentHistory, limit: int | None, width: int | None) -> list[str]:
     """Formats a row of the system table `history`. Versions beyond `limit` only serve for comparison."""
     if result["known_since_log_index"] is None:
         return ["No history is available."]
@@ -40,17 +47,20 @@ def format_history(result: Row, limit: int | None, width: int | None) -> list[st
     return [*lines, *map(localize_times, notes)]
 
 
-def _with_previous_rows(oldest_first: Sequence[Row]) -> Iterator[tuple[Row, Row | None]]:
+def _with_previous_rows(oldest_first: Sequence[VersionRow]) -> Iterator[tuple[ListedVersion, Row | None]]:
     """Pairs each version with the row before it in the same table, since several tables may have had the name."""
     rows: dict[str, Row | None] = {}
     last_of_entry = {(version["log_index"], version["table_id"]): version for version in oldest_first}
     for version in oldest_first:
         table_id = version["table_id"]
-        yield version | {"is_target": last_of_entry[version["log_index"], table_id] is version}, rows.get(table_id)
+        is_target = last_of_entry[version["log_index"], table_id] is version
+        yield {**version, "is_target": is_target}, rows.get(table_id)
         rows[table_id] = version["row"]
 
 
-def _format_versions(versions: Sequence[tuple[Row, Row | None]], table: str, width: int | None) -> Iterator[str]:
+def _format_versions(
+    versions: Sequence[tuple[ListedVersion, Row | None]], table: str, width: int | None
+) -> Iterator[str]:
     columns = ("TIME", "USER", "QUERY", "CHANGE")
     cells = ((one["time"], one["user"] or "-", one["query"] or "-", "-") for one, _ in versions)
     header, *starts = format_table(columns, cells)
@@ -76,12 +86,12 @@ def _format_versions(versions: Sequence[tuple[Row, Row | None]], table: str, wid
         yield from (" " * margin + line.strip() for line in lines)
 
 
-def _format_label_and_tags(version: Row) -> list[str]:
+def _format_label_and_tags(version: VersionRow) -> list[str]:
     """Returns words such as `[checkout]` and `[request=9f31]`."""
     return [f"[{word}]" for word in (label_of(version.get("text", "")), *format_tags(version.get("tags", {}))) if word]
 
 
-def _describe(version: Row, previous: Row | None, room: int) -> list[str]:
+def _describe(version: VersionRow, previous: Row | None, room: int) -> list[str]:
     """Returns the changed fields, or else the kind of change with as much of the row as fits, short values first."""
     row, change = version["row"], "existed" if version["change"] == "stood" else version["change"]
     if row is None:

@@ -23,6 +23,7 @@ from rewinddb.cli.querying.query_session import QuerySession
 from rewinddb.cli.querying.script_text import ScriptText
 from rewinddb.cli.querying.scripts.runner import Script
 from rewinddb.cli.querying.shell import Shell
+from rewinddb.cli.system_tables import BRANCHES
 from rewinddb.dump.driver_client import ConnectionParams, r
 from rewinddb.model.errors import BadSetting, ToolFailed
 from rewinddb.model.formatting import parse_duration_ms
@@ -101,7 +102,7 @@ def _open_session(flags: dict[str, Any]) -> QuerySession:
 
 def _branch_address(server: ConnectionParams, name: str, password_file: str | None) -> ConnectionParams:
     with client_for_branch(server, name) as client:
-        branch = client.row_by_name("branches", name)
+        branch = client.row_by_name(BRANCHES, name)
         host = branch_host(client, server, branch)
     if password_file:
         source = f"{password_file} (--branch-password-file)"

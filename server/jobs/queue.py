@@ -24,6 +24,7 @@ from rewinddb.model.clocks import MonotonicClock
 from rewinddb.model.documents import Collection, Document, Number, Row, is_job, replace
 from rewinddb.model.effect import Effect
 from rewinddb.model.errors import NotLeader, RewindError
+from rewinddb.model.job_outcomes import describe_incomplete, is_incomplete
 from rewinddb.server.jobs.documents import LogEvent, SystemDocuments, Timestamp
 
 log = logging.getLogger("rewinddb.backup")
@@ -41,7 +42,6 @@ MAX_FINISHED_JOBS: Final = 500  # per table
 STEPPED_DOWN: Final = "The job was interrupted: this server is no longer the leader."
 INTERRUPTED: Final = "The job was interrupted: the leader stopped or stepped down."
 POSTPONED: Final = "The job lets later ones run first."
-INCOMPLETE: Final = "The job is incomplete."
 DELETED: Final = "The job was deleted before it finished."
 
 
@@ -80,6 +80,11 @@ class JobDocument(Document, frozen=True, kw_only=True):
     def omissions(self) -> Sequence[str]:
         """What it was asked to do, and has not done."""
         return ()
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether it ran to its end, and has failed only because of its `omissions`."""
+        return is_incomplete(self.error)
 
     def without_progress(self) -> Self:
         """Returns the job as it was requested. Subclasses reset their own fields as well."""
@@ -380,7 +385,7 @@ class JobQueue[JobT: JobDocument]:
         seconds = self.seconds() - job.began_s
         if error is None:
             row = replace(self.documents.queues.amend_success(row), percent=100)
-            error = " ".join([INCOMPLETE, *row.omissions]) if row.omissions and not row.dry_run else None
+            error = describe_incomplete(row.omissions) if row.omissions and not row.dry_run else None
         row = replace(row, state=SUCCESSFUL if error is None else FAILED)
         rows_per_s = round(row.rows / max(seconds, 0.001))
         return replace(row, error=error, seconds=round(seconds, 3), finished=self._now(), rows_per_s=rows_per_s)
@@ -543,7 +548,7 @@ class JobQueue[JobT: JobDocument]:
             elif not self.has_row(row, catalog) and (row.dry_run or row is proposed):
                 return  # a cancelled preview is not logged
             else:
-                if row.error is not None and not row.error.startswith(INCOMPLETE):
+                if row.error is not None and not row.is_incomplete:
                     committed = stored if stored is not None and self.has_row(row, catalog) else row
                     describe = committed.describe_interruption if is_interrupted else committed.describe_failure
                     row = replace(row, error=describe(row.error))

@@ -105,6 +105,14 @@ SCALARS = {
 }
 
 
+def is_optional(info, field):
+    """Whether encoding can omit a field of this type."""
+    has_default = field.default is not inspect.NODEFAULT or field.default_factory is not inspect.NODEFAULT
+    if field.default is UNSET or not (field.required or has_default):
+        return True
+    return has_default and isinstance(info, inspect.StructType) and info.cls.__struct_config__.omit_defaults
+
+
 def render(structs=STRUCTS):
     """Returns a module with one interface per struct, as it is encoded: only fields that can be absent are optional."""
     found, interfaces = {}, {}
@@ -142,11 +150,8 @@ def render(structs=STRUCTS):
         if is_struct and info.tag_field:
             yield f"  {info.tag_field}: {info.tag!r};\n"
         for field in info.fields:
-            has_default = field.default is not inspect.NODEFAULT or field.default_factory is not inspect.NODEFAULT
-            is_unset = field.default is UNSET or not (field.required or has_default)
-            is_optional = is_unset or (has_default and is_struct and info.cls.__struct_config__.omit_defaults)
             name = field.encode_name if re.fullmatch(r"\w+", field.encode_name) else repr(field.encode_name)
-            yield f"  {name}{'?' * is_optional}: {type_of(field.type)};\n"
+            yield f"  {name}{'?' if is_optional(info, field) else ''}: {type_of(field.type)};\n"
 
     for info in inspect.multi_type_info(structs):
         type_of(info)
