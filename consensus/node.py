@@ -48,6 +48,7 @@ __all__ = ["NoPeers", "Node", "Reactor", "Snapshots", "StateMachine", "Transport
 _log = logging.getLogger("rewinddb.consensus")
 
 DEFAULT_TICK_S: Final = 0.1
+ALONE_TICKS: Final = 10  # a leader without other members has no election or heartbeat to time, and ticks once for these
 DEFAULT_QUEUE_BYTES: Final = 64 << 20
 DEFAULT_DRAIN_S: Final = 5.0
 DRAIN_STEP_S: Final = 0.01
@@ -167,6 +168,7 @@ class Node:
         self._refill: Snapshot | None = None  # received, and waiting for the log to reach it
         self._last_leader_contact_s = reactor.seconds()  # when a leader was last heard from
         self._ticker: Any = None
+        self._is_ticking_slowly = False
         self._stopping: Deferred[None] | None = None
         store.on_failure = lambda error: reactor.callFromThread(self.fail, error)
         if snapshots is not None:
@@ -400,10 +402,18 @@ class Node:
             self._soon(self._iterate)
 
     def _tick(self) -> None:
-        self._ticker = self._reactor.callLater(self._tick_s, self._tick)
+        self._is_ticking_slowly = self._is_settled_alone()
+        ticks = ALONE_TICKS if self._is_ticking_slowly else 1
+        self._ticker = self._reactor.callLater(ticks * self._tick_s, self._tick)
         if self.core.is_leader:
             self._last_leader_contact_s = self._reactor.seconds()
         self._guard(self._tick_all)
+
+    def _is_settled_alone(self) -> bool:
+        """Whether ticks only have to start the flushes that are due."""
+        core = self.core
+        is_retrying = self.is_paused or self._refill is not None or core.log.read_error is not None
+        return core.is_leader and not core.others and not core.hold_votes_ticks and not is_retrying
 
     def _tick_all(self) -> None:
         self._reads.tick()
@@ -578,6 +588,10 @@ class Node:
         change = decode_conf_change(entry.data)
         conf_state = self.core.apply_conf_change(change)
         self._store.save_conf_state(entry.index, conf_state)
+        if self._is_ticking_slowly and self._is_running:  # the new member needs heartbeats
+            self._is_ticking_slowly = False
+            self._ticker.cancel()
+            self._ticker = self._reactor.callLater(self._tick_s, self._tick)
         if self.on_conf_change is not None:
             self.on_conf_change(change, conf_state)
 

@@ -92,6 +92,22 @@ def test_single_member_elects_itself_and_applies_proposals(reactor, alone):
     assert (alone.node.applied_index, alone.node.leader_id, alone.node.is_leader) == (4, 1, True)
 
 
+def test_single_member_ticks_rarely_until_another_is_added(reactor):
+    member = Member(reactor, links=Links(reactor))
+
+    def ticks_in(seconds):
+        before = member.node.core.ticks
+        for _ in range(seconds * 20):
+            reactor.advance(0.05)
+        return member.node.core.ticks - before
+
+    ticks_in(3)
+    assert ticks_in(5) <= 5 and member.node.can_read()
+    member.node.propose_conf_change(ConfChange((MemberChange(ChangeKind.ADD_LEARNER, 2),)))
+    reactor.until(lambda: member.node.core.others)
+    assert ticks_in(1) >= 9
+
+
 def test_proposals_of_one_iteration_share_write_and_apply(reactor, alone):
     results = []
     groups, calls = alone.disk.sync_calls, alone.machine.calls
