@@ -23,6 +23,9 @@ VALUES_PER_YIELD: Final = 1000
 _PTYPE_TEXT: Final = d.PTYPE_KEY.encode()
 _DOLLAR: Final = ord("$")
 _find_whole_float: Final = re.compile(rb"\.0[,}\]]").search  # those with an exponent are too large to become integers
+MIN_UNWALKED_MEMBERS: Final = 12  # walking fewer is faster than the checks of `literal_of_text`
+_ARRAY_START: Final = b"[%d,[" % Term.MAKE_ARRAY
+_NO_QUOTE_OR_BRACKET: Final = bytes(set(range(256)) - set(b'"[]'))
 _DATUM, _MAKE_ARRAY, _ISO8601 = int(Term.DATUM), int(Term.MAKE_ARRAY), int(Term.ISO8601)  # plain ints for the hot path
 
 
@@ -66,6 +69,30 @@ def literal(raw: Any, pace: MaybeYield = never_yield) -> Any:
         except ReqlError:
             return MISSING
     return MISSING
+
+
+def literal_of_text(text: bytes) -> Any:
+    """Returns the `literal` of an object's JSON text. Raises JSONDecodeError.
+
+    If its only terms are arrays, and no value needs a conversion, the parser builds the datum without a walk in Python:
+    `{"a":[2,[1,[2,[]]]]}` is parsed as `{"a":[1,[]]}`.
+    """
+    if text.count(b'":') >= MIN_UNWALKED_MEMBERS and (plain := _without_array_terms(text)) is not None:
+        datum = orjson.loads(plain)
+        if _canonical_text(datum) is not None:
+            return datum
+    return literal(orjson.loads(text))
+
+
+def _without_array_terms(text: bytes) -> bytes | None:
+    """Returns None unless all brackets of the text are those of `[2,[` and `]]`, outside of strings."""
+    if b"[" not in text:
+        return text
+    brackets = text.translate(None, _NO_QUOTE_OR_BRACKET).replace(b'""', b"")  # a string with a bracket keeps a quote
+    count = text.count(_ARRAY_START)
+    if b'"' in brackets or b'\\"' in text or len(brackets) != 4 * count or text.count(b"]]") != count:
+        return None
+    return text.replace(_ARRAY_START, b"[").replace(b"]]", b"]")
 
 
 def literal_row_text(raw: Any) -> bytes | None:

@@ -10,7 +10,7 @@ from typing import Any, Final
 import orjson
 
 from rewinddb.reql.syntax.ids import Term
-from rewinddb.reql.syntax.literals import literal
+from rewinddb.reql.syntax.literals import literal_of_text
 from rewinddb.reql.syntax.nodes import MISSING
 
 MAX_TEMPLATES: Final = 1000
@@ -85,7 +85,7 @@ class QueryTemplates[Shape]:
         after: bytes,
     ) -> tuple[Shape, list[Any]] | None:
         try:
-            document = literal(orjson.loads(document_text))
+            document = literal_of_text(document_text)
         except orjson.JSONDecodeError:  # the gap is not one value
             document = MISSING
         if document is MISSING:
