@@ -56,6 +56,7 @@ PARTS: Final = {
         f"--data-mb 80 --cache-mb 8 {BRIEFLY}",
     ),
     "other_databases": Part(QUERIES, "other_databases", "--rows 2000 --rounds 1"),
+    "scans": Part(QUERIES, "scans", "--rows 3000 --rounds 1"),
     "filters": Part(QUERIES, "filters --common --rows 5000 --rows 50000 --rounds 9", "--rounds 1"),
     "documents": Part(QUERIES, "documents", "--rounds 1"),
     "chat": Part(QUERIES, "scale chat --seconds 30", "--users 100 --seconds 3"),
