@@ -20,12 +20,15 @@ UNSENT_BYTES: Final = 16 << 10  # to the driver; more stays in the other process
 class Tunnel:
     """Replaces the `Connection` behind the TLS transport, and relays to the socket pair."""
 
+    open_count = 0  # in this process, which has to outlive them
+
     def __init__(self, driver: TlsTransport, address: tuple[str, int], end: socket.socket) -> None:
         """`end` is this process's end of the socket pair."""
         self.address = address
         self._plain: Any = None
         self._buffered: list[bytes] = []
         self._is_lost = False
+        Tunnel.open_count += 1
         driver.set_write_buffer_limits(UNSENT_BYTES)
         loop = asyncio.get_running_loop()
         self._connecting = loop.create_task(
@@ -39,6 +42,7 @@ class Tunnel:
             self._plain.write(data)
 
     def connection_lost(self, reason: BaseException | None) -> None:
+        Tunnel.open_count -= not self._is_lost
         self._is_lost = True
         if self._plain is not None:
             self._plain.close()

@@ -1,6 +1,6 @@
 """Coordinates an engine's caches: those of RocksDB's blocks, of rows, of index lookups, of columns and of lazy rows.
 
-Together they use `RocksSettings.cache_bytes`, including after that budget is reduced.
+Together they use `RocksSettings.cache_bytes`, including after that budget has changed.
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -32,6 +32,7 @@ class EngineCaches:
         scan: Scan,
     ) -> None:
         self._block_bytes = settings.block_cache_bytes
+        self._target_bytes = self._block_bytes
         self._lent_bytes = 0
         self.version = 0
         self.blocks = new_block_cache(self._block_bytes)
@@ -68,8 +69,8 @@ class EngineCaches:
         self.columns.clear()
         self.lookups.forget()
 
-    def shrink(self, settings: RocksSettings) -> Iterator[int]:
-        """Reduces the cache sizes, keeping the most recently read data.
+    def resize(self, settings: RocksSettings) -> Iterator[int]:
+        """Changes the cache sizes, keeping the most recently read data.
 
         Returns an iterator that frees blocks in steps and yields the bytes left to free, so that the caller can yield
         to the event loop between steps.
@@ -77,13 +78,17 @@ class EngineCaches:
         self._buffer.clear(settings.buffer_bytes)
         self.lookups.forget()
         self.columns.resize(settings.columns_bytes)
-        self.rows.shrink(settings.recent_bytes, self._buffer if settings.buffers_rows else None)
+        self.rows.resize(settings.recent_bytes, self._buffer if settings.buffers_rows else None)
         if settings.is_main:
             LAZY_ROWS.resize(settings.lazy_rows_bytes)
-        return self._free_blocks(settings.block_cache_bytes)
-
-    def _free_blocks(self, target_bytes: int) -> Iterator[int]:
-        while self._block_bytes > target_bytes:
-            self._block_bytes = max(target_bytes, self._block_bytes - STEP_BYTES)
+        self._target_bytes = settings.block_cache_bytes
+        if self._target_bytes > self._block_bytes:
+            self._block_bytes = self._target_bytes
             self.blocks.set_capacity(self._block_bytes - self._lent_bytes)
-            yield self._block_bytes - target_bytes
+        return self._free_blocks()
+
+    def _free_blocks(self) -> Iterator[int]:
+        while self._block_bytes > self._target_bytes:
+            self._block_bytes = max(self._target_bytes, self._block_bytes - STEP_BYTES)
+            self.blocks.set_capacity(self._block_bytes - self._lent_bytes)
+            yield self._block_bytes - self._target_bytes

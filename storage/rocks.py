@@ -306,7 +306,7 @@ class RocksEngine(RocksReader):
         self._caches = EngineCaches(
             settings, partial(timed, super().get), partial(timed, super().get_many), self._uncached_values
         )
-        self.shrink_caches = self._caches.shrink
+        self.resize_caches = self._caches.resize
         self.columns = self._caches.columns
         self._tombstones = TombstoneRanges()
         self.get = self._caches.rows.get  # type: ignore[method-assign]  # bound directly to save a call per read

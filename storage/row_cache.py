@@ -64,11 +64,11 @@ class RowCache:
         self._evicted: dict[bytes, bytes] = {}  # not searched; values are freed from here a few at a time
         self._absent: set[bytes] = set()
         self._batch: dict[bytes, bytes | None] = {}  # the last read of more than LOOKUP_KEYS
-        self.shrink(limit_bytes, buffer)
+        self.resize(limit_bytes, buffer)
         self._filled_buffer: CacheBuffer | None = None  # the buffer, once something was put into it
 
-    def shrink(self, limit_bytes: int, buffer: CacheBuffer | None) -> None:
-        """Lowers the limit. `buffer` must be empty or None. The excess is freed as other rows are read."""
+    def resize(self, limit_bytes: int, buffer: CacheBuffer | None) -> None:
+        """Sets the limit. `buffer` must be empty or None. The excess is freed as other rows are read."""
         self._limit_bytes = limit_bytes // 2  # of one generation
         self._largest_bytes = limit_bytes // MAX_VALUE_SHARE
         self._buffer = self._filled_buffer = buffer

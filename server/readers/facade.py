@@ -109,7 +109,7 @@ class Readers:
             on_log_record=recent_log.logged,
             traffic=traffic.traffic,
             query_stats=query_stats,
-            shrink_cache=partial(self._shrink_cache, context, rocks),
+            resize_cache=partial(self._resize_cache, context, rocks),
             loop=context.loop,
         )
         retention.needs.append(supervisor.keep_from)
@@ -120,11 +120,11 @@ class Readers:
         self.hand_off, self.on_long_step = supervisor.hand_off, supervisor.placement.on_long_step
         self.stop_accepting, self.drain, self.stop = supervisor.stop_accepting, supervisor.drain, supervisor.stop
 
-    def _shrink_cache(self, context: ServerContext, rocks: RocksSettings) -> None:
-        """Gradually shrinks the server's cache by the readers' shares while queries continue."""
+    def _resize_cache(self, context: ServerContext, rocks: RocksSettings, cache_bytes: int) -> None:
+        """Sets the size of the server's cache. It shrinks gradually, while queries continue."""
         engine = context.machine.engine
         assert isinstance(engine, RocksEngine)
-        steps = engine.shrink_caches(replace(rocks, cache_bytes=self._plan.cache_share_bytes))
+        steps = engine.resize_caches(replace(rocks, cache_bytes=cache_bytes))
 
         def free_more() -> None:
             if next(steps, 0):

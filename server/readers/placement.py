@@ -110,6 +110,15 @@ class ReaderPlacement:
             self._last_scan_s = self.seconds()
             self._schedule_check()
 
+    def move_all(self, has_tls: bool) -> None:
+        """Moves the connections to the server, each once it is idle.
+
+        Those whose TLS session is in this process stay, since it would have to go on relaying them.
+        """
+        for connection in driver_connections(self.clients.connections):
+            if (not has_tls or connection.handoff_state is not None) and not connection.move(self.send):
+                connection.handoff_target = self.send
+
     def _schedule_check(self) -> None:
         if not self._is_check_scheduled:
             self._is_check_scheduled = True

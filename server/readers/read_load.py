@@ -1,6 +1,7 @@
 """Detects the loads that need readers: sustained reads, for `server.readers: auto`, and connection bursts.
 
-A server that is idle, often writes, or serves point reads to a single connection stays one process.
+Automatic readers stop again when the load has ended. A server that is idle, often writes, or serves point reads
+to a single connection stays one process.
 """
 
 import time
@@ -21,6 +22,10 @@ SUSTAINED_S: Final = 5  # required excess of busy seconds over other seconds
 # Scans that delay nobody else must last longer. Readers stay, and apply every later write again, which the few scans
 # of one report do not repay.
 SUSTAINED_ALONE_S: Final = 20
+
+IDLE_S: Final = 60  # without read load, after which automatic readers stop
+LOAD_QUERIES: Final = 200  # per second in all readers; the server answers fewer in a few percent of its time
+ROWS_PER_QUERY: Final = 20  # rows that cost about as much to read as a query does by itself
 
 BURST_CONNECTIONS_PER_S: Final = 500  # new connections per second, which take a tenth of a core
 
@@ -75,6 +80,22 @@ class ReadLoadDetector:
         if is_burst or reading > 1 or (self._is_scan_offered and active > 1):
             return 1
         return SUSTAINED_S / SUSTAINED_ALONE_S if self._is_scan_offered else -1
+
+
+class IdleDetector:
+    """Detects that the readers have had no load for `IDLE_S`."""
+
+    def __init__(self, queries_total: int) -> None:
+        self.rows_read = 0  # by the readers, since the last call of `is_idle`
+        self._queries_total = queries_total
+        self._idle_s = 0
+
+    def is_idle(self, queries_total: int, *, is_busy: bool) -> bool:
+        """Call every second with the readers' count of queries. `is_busy` stands for a long query or a burst."""
+        load = queries_total - self._queries_total + self.rows_read // ROWS_PER_QUERY
+        self._queries_total, self.rows_read = queries_total, 0
+        self._idle_s = 0 if is_busy or load >= LOAD_QUERIES else self._idle_s + 1
+        return self._idle_s >= IDLE_S
 
 
 class ConnectionBurstDetector:

@@ -12,7 +12,7 @@ import sys
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -63,6 +63,7 @@ class ReaderHandle:
         self.status = ReaderStatus()
         self.is_ready = False
         self.has_exited = False
+        self.is_retiring = False  # it gets no new work, and ends once it has none
         self.silent_ticks = 0
         self._waited_s = 0.0  # its total CPU wait when it last reported
         self.connections_sent = 0  # connections passed to it
@@ -85,8 +86,8 @@ class ReaderHandle:
 
     @property
     def is_available(self) -> bool:
-        """Whether it is ready and responsive."""
-        return self.is_ready and self.silent_ticks < UNRESPONSIVE_TICKS
+        """Whether it is ready and responsive, and takes new work."""
+        return self.is_ready and not self.is_retiring and self.silent_ticks < UNRESPONSIVE_TICKS
 
     @property
     def connection_count(self) -> int:
@@ -123,7 +124,7 @@ class ReaderHandle:
 
     def send_connection(self, fd: int, state: HandoffState | None = None) -> bool:
         """Passes it a client connection. Returns False if that is not possible now."""
-        if self._passing is None or not self._passing.send(fd, state):
+        if self._passing is None or self.is_retiring or not self._passing.send(fd, state):
             return False
         self.connections_sent += 1
         return True
@@ -168,7 +169,7 @@ class ReaderHandle:
             self.adopt(connection, state, self.send_connection)
 
     def end(self) -> None:
-        """Kills the process and its connections. Connections still in transit to it are served by the server."""
+        """Kills the process and its connections. The server serves those that are in transit, in either direction."""
         if self.has_exited:
             return
         self.has_exited = True
@@ -181,6 +182,9 @@ class ReaderHandle:
                 self._loop.remove_reader(self._passing.fileno())
             while received := self._reader_end.receive():
                 self._serve(*received)
+            with suppress(EOFError):
+                while received := self._passing.receive():
+                    self._serve(*received)
             self._reader_end.close()
             self._passing.close()
         self.channel.close()

@@ -29,7 +29,7 @@ class RetiredEngines:
         """`is_purged` means that a purge waits for the files of all engines so far."""
         self._engines.append(engine)
         if engine.has_views:
-            for _ in engine.shrink_caches(self._settings):
+            for _ in engine.resize_caches(self._settings):
                 pass
         if is_purged:
             self._purge_s = min(self._purge_s, self._seconds() + PURGE_GRACE_S)

@@ -32,7 +32,7 @@ from rewinddb.server.readers.channel import MessageKind, ReaderChannel
 from rewinddb.server.readers.messages import RaftTerms, ReaderSetup, ReaderStatus
 from rewinddb.server.readers.placement import ServerPlacement, rebalance
 from rewinddb.server.readers.publishing import StatePublisher
-from rewinddb.server.readers.read_load import ConnectionBurstDetector, ReadLoadDetector
+from rewinddb.server.readers.read_load import ConnectionBurstDetector, IdleDetector, ReadLoadDetector
 from rewinddb.server.readers.reader_handle import ForwarderFactory, ReaderHandle
 from rewinddb.server.readers.scan_peer import ScanPeer
 from rewinddb.server.readers.shared_page import APPLIED, LEASE, MEMORY, MEMORY_LIMIT
@@ -99,7 +99,7 @@ class ReaderSupervisor:
         clients, listener: Those of the server's own driver connections.
         on_log_record: Receives the level and message of each record that a reader logs.
         traffic: Returns a table's traffic counters.
-        shrink_cache: Shrinks the server's cache to its share.
+        resize_cache: Sets the size of the server's cache.
     """
 
     plan: MemoryPlan
@@ -114,14 +114,15 @@ class ReaderSupervisor:
     on_log_record: Callable[[str, str], None]
     traffic: Callable[[int], TableCounters]
     query_stats: QueryStats
-    shrink_cache: Callable[[], None]
+    resize_cache: Callable[[int], None]
     loop: asyncio.AbstractEventLoop
 
     def __post_init__(self) -> None:
         self.count = self.plan.readers
         self.placement = ServerPlacement(self.clients, self.scanner)
         self._bursts = ConnectionBurstDetector(self.clients, lambda: self.listener().listening_fds)
-        # None once the readers may start.
+        self._idle = IdleDetector(0)
+        # None while the readers are wanted.
         self.read_load = ReadLoadDetector(self.clients) if self.plan.starts_on_demand else None
         self._delayed_responses = self.publisher.held
         self._slots = self.publisher.page.slots
@@ -146,24 +147,51 @@ class ReaderSupervisor:
             self._schedule_maintenance()
 
     def tick(self) -> None:
-        """Starts readers once they are needed, rebalances connections and kills hung readers. Call every second."""
+        """Starts and stops readers by demand, rebalances connections and kills hung readers. Call every second."""
         if not self._is_started:
             return
         self._slots[MEMORY_LIMIT] = self.plan.process.max_bytes
         has_lease = self._slots[LEASE] > 0
         self._bursts.update()
         if self.read_load is not None:
-            is_needed = self.read_load.is_sustained(has_lease, self._bursts.is_active)
-            if not is_needed or not has_hard_links(self.directory):
-                return
-            count = self.plan.fit_to_available_memory()
-            if not count:
-                return
-            self.count = count
-            self.read_load = None
-            log.info("sustained read load: starting %d reader processes", self.count)
-            self.shrink_cache()
-            self._schedule_maintenance()
+            if self.read_load.is_sustained(has_lease, self._bursts.is_active) and has_hard_links(self.directory):
+                self._start_on_demand()
+        elif self.plan.starts_on_demand and self._is_idle():
+            self._retire()
+        if self.read_load is None or len(self.running):
+            self._supervise(has_lease)
+
+    def _start_on_demand(self) -> None:
+        count = self.plan.fit_to_available_memory()
+        if not count:
+            return
+        self.count = count
+        self.read_load = None
+        self._idle = IdleDetector(self.running.queries_total)
+        log.info("sustained read load: starting %d reader processes", self.count)
+        for reader in self.running:
+            reader.is_retiring = False
+        self._fit_cache()
+        self._schedule_maintenance()
+
+    def _is_idle(self) -> bool:
+        is_busy = self._bursts.is_active or any(not reader.status.is_scan_free for reader in self.running)
+        return self._idle.is_idle(self.running.queries_total, is_busy=is_busy)
+
+    def _retire(self) -> None:
+        """Lets the readers hand back their connections and end, since each of them applies every write."""
+        log.info("no read load: stopping the reader processes")
+        self.read_load = ReadLoadDetector(self.clients)
+        for reader in self.running:
+            reader.is_retiring = True
+        self._fit_cache()
+
+    def _fit_cache(self) -> None:
+        """Leaves the readers their shares of the cache, for as long as any is running or planned."""
+        is_shared = self.read_load is None or len(self.running)
+        self.resize_cache(self.plan.cache_share_bytes if is_shared else self.plan.cache_bytes)
+
+    def _supervise(self, has_lease: bool) -> None:
         self._rebalance()
         self._bursts.share_listening_sockets(self.running, has_lease)
         self._update_handoff()
@@ -172,6 +200,8 @@ class ReaderSupervisor:
         if self._ticks_since_failure > BACKOFF_RESET_TICKS:
             self._backoff.reset()
         for reader in self.running:
+            if reader.is_retiring and reader.is_ready:
+                reader.channel.send(MessageKind.RETIRE, None)
             silent_s = reader.tick()
             if silent_s > (HANG_TIMEOUT_S if reader.is_ready else STARTUP_TIMEOUT_S):
                 log.error("killing reader %d: no status report for %d s", reader.pid, reader.silent_ticks)
@@ -181,15 +211,13 @@ class ReaderSupervisor:
 
     def restart(self) -> None:
         """Restarts all readers after the whole state was replaced."""
-        if self.read_load is None:
-            self.shrink_cache()
+        self._fit_cache()
         for reader in self.running:
             reader.end()
 
     def rows_reopened(self) -> None:
         """Called when the server has a new engine with the same rows, so that the readers' copies are still valid."""
-        if self.read_load is None:
-            self.shrink_cache()
+        self._fit_cache()
         self.renew_checkpoints(is_purge=False)
 
     def renew_checkpoints(self, is_purge: bool = True) -> None:
@@ -262,14 +290,14 @@ class ReaderSupervisor:
             return self._next_backoff_s()
         if self._is_stopping:
             return None
-        if requester is None:
+        if requester is None and self.read_load is None:
             await self._start(directory)
-        elif requester.has_exited:
+        elif requester is None or requester.has_exited:
             shutil.rmtree(directory, ignore_errors=True)
         else:
             requester.directory = directory
             requester.channel.send(MessageKind.CHECKPOINT, str(directory))
-        if len(self.running) < self.count:
+        if self.read_load is None and len(self.running) < self.count:
             return 0.0
         return CHECKPOINT_INTERVAL_S if self._awaiting_checkpoint else None
 
@@ -319,7 +347,13 @@ class ReaderSupervisor:
         if draining := self._draining.pop(reader, None):
             draining.callback(None)
         shutil.rmtree(reader.directory, ignore_errors=True)
-        if not self._is_stopping:
+        if self._is_stopping:
+            return
+        if reader.is_retiring:
+            log.info("reader %d has stopped", reader.pid)
+            self._update_handoff()
+            self._fit_cache()
+        else:
             retry_s = self._next_backoff_s()
             log.warning("reader %d exited; starting a replacement in %g s", reader.pid, retry_s)
             self._schedule_maintenance(retry_s)
@@ -333,6 +367,7 @@ class ReaderSupervisor:
         if kind == MessageKind.STATUS:
             for table_id, rows in body.read.items():
                 self.traffic(table_id).read += rows
+                self._idle.rows_read += rows
             self.query_stats.add_all(body.query_stats, monotonic_seconds())
             self.clients.connections_total += body.opened
             self.clients.noreply_failures += body.noreply_failures
@@ -360,6 +395,9 @@ class ReaderSupervisor:
                     MessageKind.CONFIRMED, (body, is_confirmed, self.machine.applied_index)
                 )
             )
+        elif kind == MessageKind.RETIRED:
+            if reader.is_retiring and body == reader.connections_sent:
+                reader.end()
         elif kind == MessageKind.DRAINED and (draining := self._draining.pop(reader, None)):
             draining.callback(None)
 
@@ -367,7 +405,7 @@ class ReaderSupervisor:
 
     def _update_handoff(self) -> None:
         """Enables passing new connections to readers, unless there are none or they accept directly."""
-        self.listener().enable_handoff(len(self.running) > 0 and not self._bursts.is_active)
+        self.listener().enable_handoff(self.read_load is None and len(self.running) > 0 and not self._bursts.is_active)
 
     def hand_off(self, connection: socket.socket) -> bool:
         """Passes a new connection to the reader with the fewest, if the server has more than that reader.

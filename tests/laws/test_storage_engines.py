@@ -110,7 +110,7 @@ class Engines(RuleBasedStateMachine):
 
     @rule(cache_bytes=st.sampled_from([1 << 18, 1 << 20, 4 << 20]))
     def have_other_caches(self, cache_bytes: int) -> None:
-        for _ in self.disk.shrink_caches(self.settings_class(cache_bytes=cache_bytes, memtable_bytes=64 << 10)):
+        for _ in self.disk.resize_caches(self.settings_class(cache_bytes=cache_bytes, memtable_bytes=64 << 10)):
             self.views_and_engines_agree()
 
     @rule(bounds=RANGES, limit=st.integers(1, 40))

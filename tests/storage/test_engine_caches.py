@@ -50,7 +50,7 @@ def test_only_large_cache_buffers_small_rows(settings: RocksSettings, expected: 
     read(caches)
     for value, found in zip((b"b", b"c"), expected, strict=True):
         write(engine, value)
-        assert list(caches.shrink(settings)) == []
+        assert list(caches.resize(settings)) == []
         assert read(caches) == found
 
 
@@ -58,4 +58,22 @@ def test_block_cache_shrinks_in_steps() -> None:
     engine, larger = MemoryEngine(), RocksSettings(cache_bytes=256 << 20)
     caches = EngineCaches(larger, engine.get, engine.get_many, engine.scan_values)
     to_free = larger.block_cache_bytes - SMALL.block_cache_bytes
-    assert list(caches.shrink(SMALL)) == [to_free - STEP_BYTES, to_free - 2 * STEP_BYTES, 0]
+    assert list(caches.resize(SMALL)) == [to_free - STEP_BYTES, to_free - 2 * STEP_BYTES, 0]
+
+
+def test_growing_ends_an_unfinished_shrinking() -> None:
+    engine, larger = MemoryEngine(), RocksSettings(cache_bytes=256 << 20)
+    caches = EngineCaches(larger, engine.get, engine.get_many, engine.scan_values)
+    shrinking = caches.resize(SMALL)
+    next(shrinking)
+    assert list(caches.resize(larger)) == list(shrinking) == []
+
+
+def test_column_cache_is_emptied_and_resized_with_the_others() -> None:
+    engine, main = MemoryEngine(), RocksSettings(is_main=True)
+    caches = EngineCaches(main, engine.get, engine.get_many, engine.scan_values)
+    for change in (caches.forget, lambda: caches.resize(SMALL)):
+        caches.columns.mark(b"r0001", (b"a", b"b"), 256, 256)
+        assert caches.columns.size_bytes
+        change()
+        assert not caches.columns.size_bytes

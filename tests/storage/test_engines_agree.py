@@ -71,7 +71,7 @@ def test_reads_match_sorted_dict(
         if rng.random() < 0.1:
             engine.flush()
         if number == 30:
-            list(engine.shrink_caches(SMALL))
+            list(engine.resize_caches(SMALL))
         if rng.random() < 0.1:
             views[0].close()
             views = (engine.view(), model.view())

@@ -447,7 +447,7 @@ def test_open_engine_shrinks_its_caches(tmp_path: Path) -> None:
     engine.write(rows_of(1000), 1)
     keys = [b"r%06d" % number for number in range(1000)]
     assert {engine.get(key) for key in keys} == {b"v" * 100}
-    left = list(engine.shrink_caches(SMALL))
+    left = list(engine.resize_caches(SMALL))
     assert left == sorted(left, reverse=True) and left[-1] == 0
     assert all(before - after <= STEP_BYTES for before, after in pairwise(left))
     assert engine._db.property_int_value("rocksdb.block-cache-capacity") == SMALL.block_cache_bytes

@@ -65,7 +65,7 @@ def test_reads_match_writes(seed, limit_bytes, buffer_bytes):
         if rng.random() < 0.01:
             if buffer is not None:
                 buffer.clear(buffer_bytes)
-            cache.shrink(limit_bytes, buffer)
+            cache.resize(limit_bytes, buffer)
         assert held_bytes(cache) <= limit_bytes * 3 // 2  # evicted values are freed gradually
 
 
@@ -205,7 +205,7 @@ def test_shrunk_cache_frees_excess_during_reads():
     source.values.update({b"%d" % number: bytes(100) for number in range(2000)})
     for number in range(600):
         cache.get(b"%d" % number)
-    cache.shrink(40_000, None)
+    cache.resize(40_000, None)
     source.requested = 0
     assert cache.get(b"599") == bytes(100) and source.requested == 0
     for number in range(600, 2000):

@@ -6,7 +6,7 @@ import pytest
 from twisted.internet.task import Clock
 
 from rewinddb.proxy.connection import Connection
-from rewinddb.server.readers.read_load import SUSTAINED_ALONE_S, SUSTAINED_S, ReadLoadDetector
+from rewinddb.server.readers.read_load import IDLE_S, SUSTAINED_ALONE_S, SUSTAINED_S, IdleDetector, ReadLoadDetector
 
 
 class Counted(Connection):
@@ -93,3 +93,13 @@ def test_queries_of_new_connections_count(server):
         server.clients.connections = fresh
         started = server.second()
     assert started
+
+
+@pytest.mark.parametrize(("queries", "rows", "is_busy"), [(1000, 0, False), (1, 100_000, False), (0, 0, True)])
+def test_readers_are_idle_a_minute_after_their_last_load(queries, rows, is_busy):
+    detector = IdleDetector(0)
+    assert not any(detector.is_idle(0, is_busy=False) for _ in range(IDLE_S - 1))
+    detector.rows_read += rows
+    assert not detector.is_idle(queries, is_busy=is_busy)
+    seconds = [detector.is_idle(queries + 10 * second, is_busy=False) for second in range(IDLE_S)]
+    assert seconds == [False] * (IDLE_S - 1) + [True]
