@@ -399,6 +399,7 @@ class TableScan(RangeScan):
         return not (
             self._may_plan
             or self.is_reverse
+            or not self.may_wait
             or self._failure is not None
             or self.chunk_size.rows < MAX_CHUNK
             or env.is_live
