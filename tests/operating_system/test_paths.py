@@ -1,3 +1,5 @@
+"""A path that cannot be examined raises an error, and does not count as absent."""
+
 import errno
 import os
 

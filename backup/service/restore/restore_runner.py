@@ -263,20 +263,12 @@ class RestoreRunner:
             read = await receiver.result()
             notices = constraint_warnings(catalog, paced(targets, maybe_yield), row.keys is not None, stored.stays)
             row = _with_target(row, found, read, warnings)
-            row = replace(
-                row,
-                restored=[*remote.restored, *(str(target.name) for target in targets)],
-                warnings=[
-                    *(remote.warnings or ()),
-                    *(row.warnings or ()),
-                    *self._staged.warnings,
-                    *(renaming_notices(catalog, targets, read.log_index) if row.keys is None else ()),
-                    *await self._ports.in_fiber(partial(list[str], notices)),
-                ],
-                not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
-                incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
-                phase=None,
-            )
+            own_warnings = [
+                *self._staged.warnings,
+                *(renaming_notices(catalog, targets, read.log_index) if row.keys is None else ()),
+                *await self._ports.in_fiber(partial(list[str], notices)),
+            ]
+            row = _joined_report(remote, row, targets, own_warnings, found, read)
             if tables is not None:
                 row = await receiver.write(partial(tables.publish, row))
             return _Attempt(row, found, read, targets, source)
@@ -429,6 +421,25 @@ async def restore_sources(history: HistoryReader, row: RestoreJob) -> list[Named
     sources = await history.sources([row.to], parse_access(row.vault) if isinstance(row.vault, dict) else row.vault)
     needs_vault = row.image is not None or row.history is not None
     return [named for named in sources if named.source.vault is not None or not needs_vault]
+
+
+def _joined_report(
+    remote: RestoreJob,
+    row: RestoreJob,
+    targets: Sequence[TableToRestore],
+    warnings: Sequence[str],
+    found: TablesFound,
+    read: TablesRead,
+) -> RestoreJob:
+    """Adds the report on this server's tables to that on the tables of the proxied cluster."""
+    return replace(
+        row,
+        restored=[*remote.restored, *(str(target.name) for target in targets)],
+        warnings=[*(remote.warnings or ()), *(row.warnings or ()), *warnings],
+        not_in_step=[*(remote.not_in_step or ()), *read.not_in_step] or UNSET,
+        incomplete=[*(remote.incomplete or ()), *found.incomplete] or UNSET,
+        phase=None,
+    )
 
 
 def _with_target(row: RestoreJob, found: TablesFound, read: TablesRead, warnings: Sequence[str]) -> RestoreJob:
