@@ -66,13 +66,15 @@ def _replace_table(table: BuiltTable, *, with_waits: bool) -> Cost:
 def measure_undo(table: BuiltTable) -> None:
     with table.serve() as server:
         before = server.now()
-        assert ORDERS.update({"total": 0}, durability="soft").run(server.conn)["replaced"] == table.rows
-        server.wait_for_compactions()
+        with server.measuring() as cost:
+            assert ORDERS.update({"total": 0}, durability="soft").run(server.conn)["replaced"] == table.rows
+        _report(table, "`update` of every row", cost)
         versions = r.db("rethinkdb").table("history").get(["test", "orders", order(0)["id"], {"limit": 1}])
         query = versions["versions"][0]["query"].run(server.conn)
         for label, arguments in (
             ("`diff` of an update of every row", ("diff", "--from", before, "--to", "latest", "test.orders")),
             ("preview of its undo", ("undo", query, "--dry-run")),
+            ("the same with `--field`", ("undo", query, "--dry-run", "--field", "total")),
             ("its undo", ("undo", query)),
         ):
             with server.measuring() as cost:

@@ -38,6 +38,8 @@ from rewinddb.storage.table_sizes import estimate_row_bytes
 
 SCRATCH_SETTINGS: Final = RocksSettings(cache_bytes=32 << 20, memtable_bytes=32 << 20, memtables=2)
 KEYS_PER_READ: Final = 32  # their rows are in memory together
+SMALL_ROWS_PER_SCAN: Final = 128
+SMALL_ROW_BYTES: Final = 4 << 10
 NOT_LINKED: Final = ("LOCK", "LOG")  # per-directory RocksDB files
 
 RowReducer = Callable[[bytes], bytes]
@@ -175,18 +177,19 @@ class CheckpointRows(ImageRows):
         self, reader: RocksReader, prefix: bytes, ordered: list[bytes], keep: RowReducer, found: dict[bytes, bytes]
     ) -> int:
         """Adds rows to `found` by a scan, while most stored keys are requested. Returns how many keys that settles."""
-        at, high = 0, prefix_end(prefix)
+        at, high, limit = 0, prefix_end(prefix), KEYS_PER_READ
         with blaming_checkpoint(self.folder.name):
             while len(ordered) - at >= KEYS_PER_READ:
-                keys, rows = reader.scan_chunk(prefix + ordered[at], high, KEYS_PER_READ, skip=len(prefix))
-                end = bisect_right(ordered, keys[-1], at) if len(keys) == KEYS_PER_READ else len(ordered)
-                requested, at = ordered[at:end], end
+                keys, rows = reader.scan_chunk(prefix + ordered[at], high, limit, skip=len(prefix))
+                end = bisect_right(ordered, keys[-1], at) if len(keys) == limit else len(ordered)
+                requested, at, size = ordered[at:end], end, sum(map(len, rows))
                 if requested != keys:
                     is_requested = list(map(set(requested).__contains__, keys))
                     keys, rows = list(compress(keys, is_requested)), list(compress(rows, is_requested))
                 found.update(zip(keys, map(keep, rows), strict=True))
-                if 2 * len(requested) < KEYS_PER_READ:
+                if 2 * len(requested) < limit:
                     break
+                limit = SMALL_ROWS_PER_SCAN if size <= limit * SMALL_ROW_BYTES else KEYS_PER_READ
         return at
 
     def scan(self, table: TableImage) -> Iterator[tuple[bytes, bytes]]:

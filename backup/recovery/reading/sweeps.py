@@ -9,7 +9,7 @@ other entry is read as `VersionReader` does. So a key that the sorted writes lac
 
 from bisect import bisect_left
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from heapq import merge, nlargest
 from itertools import chain, groupby, islice
 from operator import attrgetter, itemgetter, lt
@@ -30,16 +30,17 @@ from rewinddb.backup.recovery.reading.row_versions import (
 from rewinddb.backup.recovery.reading.row_writes import Write, exact_keys, row_writes, write_position
 from rewinddb.backup.recovery.reading.spill import HeldRows, SpilledNumbers
 from rewinddb.backup.vaults.format.entries import LogEntry
+from rewinddb.backup.vaults.format.key_filters import KeyFilter
 from rewinddb.backup.vaults.format.log import Log
 from rewinddb.backup.vaults.format.row_filter import RowFilter, rows_of
+from rewinddb.backup.vaults.format.segment_ranges import IndexRanges
 from rewinddb.model.effect import DELETE_ROW
 from rewinddb.model.effect_types import RawEffect, SingleRowEffect
 from rewinddb.model.erasure import HIDDEN_KEY
 
 MIN_ROWS: Final = 64  # a shorter sweep is not worth a pass over the log, and gives way to one that begins later
 MAX_SWEEPS: Final = 64  # tables, each of which takes a pass
-MIN_SKIPPED_ENTRIES: Final = 16  # fewer are read faster than they are skipped
-MAX_SKIPS: Final = 4  # after each, a reader may fetch an archived segment again
+MAX_SKIPPED_RANGES: Final = 10_000  # of consecutive entries of sweeps; shorter ones are read, and then dropped
 LOCAL_BATCH_BYTES: Final = 1 << 20  # these stay in the processor's cache; a vault's large blocks need BATCH_BYTES
 
 _KIND, _TABLE_ID, _EFFECT_KEY = map(itemgetter, range(3))
@@ -111,20 +112,22 @@ def among(numbers: Iterator[int]) -> Callable[[int], bool]:
 
 def entries_outside(log: Log, sweeps: Collection[Sweep], first: int, last: int, only: RowFilter) -> Iterator[LogEntry]:
     """Like `Log.read`, without the entries of the sweeps."""
+    ranges = _consecutive(merge(*(sweep.entries for sweep in sweeps)))
+    swept = IndexRanges(nlargest(MAX_SKIPPED_RANGES, ranges, lambda one: one[1] - one[0]))
     is_swept = among(merge(*(sweep.entries for sweep in sweeps)))
-    runs = _long_runs(merge(*(sweep.entries for sweep in sweeps)))
-    for low, high in (*sorted(nlargest(MAX_SKIPS, runs, lambda run: run[1] - run[0])), (last + 1, last)):
-        if first <= (end := min(low - 1, last)):
-            yield from (entry for entry in log.read(first, end, only=only) if not is_swept(entry.log_index))
-        first = max(first, high + 1)
+
+    def needs(run: KeyFilter) -> bool:
+        return swept.reach(run.first_index - 1) < run.last_index and only.needs(run)
+
+    return (entry for entry in log.read(first, last, only=replace(only, needs=needs)) if not is_swept(entry.log_index))
 
 
-def _long_runs(indexes: Iterable[int]) -> Iterator[tuple[int, int]]:
-    """Yields the first and last of consecutive indexes, if they are worth skipping."""
-    low = high = -1
-    for index in chain(indexes, [-1]):
-        if index != high + 1:
-            if high - low >= MIN_SKIPPED_ENTRIES:
+def _consecutive(indexes: Iterable[int]) -> Iterator[tuple[int, int]]:
+    """Yields the first and the last of each series of consecutive indexes."""
+    low = high = 0
+    for index in chain(indexes, [0]):
+        if not high or index != high + 1:
+            if high:
                 yield low, high
             low = index
         high = index

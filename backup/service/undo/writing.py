@@ -333,11 +333,8 @@ class RowUndo:
         data, job, table_id = self.data, self.job.row, table.live.table_id
         keys, encoded, budget = chunk.keys[part], chunk.rows[part], CpuBudget(TIME_SLICE_S, thread_time)
         runs = self._sole_runs(table, chunk.table_id, keys, encoded)
-        # A preview reads no row that the log proves unchanged. For a write, the storage needs the old row anyway.
-        read = [key for key, run in zip(keys, runs, strict=True) if run is None or not job.dry_run]
+        read = [key for key, run in zip(keys, runs, strict=True) if run is None]
         live = dict(zip(read, data.get_pending_many(table_id, read), strict=True))
-        if not job.dry_run:
-            runs = [run if run and run.after == now else None for run, now in zip(runs, live.values(), strict=True)]
         at = 0
         while at < len(keys) and not (at and budget.is_spent(self.fibers.run_s())):
             end = min(at + SOLE_RUN_ROWS, len(keys))

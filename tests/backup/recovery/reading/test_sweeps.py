@@ -29,7 +29,11 @@ class Past(ImageRows):
         return {key: keep(row) for key in keys if (row := self.row_of(key)) is not None}
 
     def read(self, first, last, only):
-        return iter(self.entries[first - 1 : last])
+        """Skips what a reader does not need, in runs of three entries."""
+        for start in range(first, last + 1, 3):
+            end = min(start + 2, last)
+            if only.needs(SimpleNamespace(first_index=start, last_index=end, tables=TABLES, has_any=bool)):
+                yield from self.entries[start - 1 : end]
 
     def write(self, effects, targeted=()):
         self.entries.append(LogEntry(log_index := len(self.entries) + 1, 1, 0, encode(effects, 0)))
@@ -60,7 +64,7 @@ def key_of(number):
 @pytest.mark.parametrize("seed", range(20))
 def test_versions_are_those_of_the_sorted_log(tmp_path, monkeypatch, seed):
     rng = random.Random(seed)
-    for name, value in {"MIN_ROWS": 5, "MIN_SKIPPED_ENTRIES": 2, "BATCH_WRITES": rng.choice([3, 50])}.items():
+    for name, value in {"MIN_ROWS": 5, "BATCH_WRITES": rng.choice([3, 50])}.items():
         monkeypatch.setattr(sweeps, name, value)
     monkeypatch.setattr(sweeps, "BATCH_BYTES", rng.choice([10, 1 << 20]))
     past = Past(tmp_path, lambda key: b"base " + key if int(key) % 5 else None)
