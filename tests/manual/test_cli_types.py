@@ -2,6 +2,7 @@
 
 import ast
 import os
+import re
 
 from tests.manual.cli_types import TYPES_FILE, render
 from tests.manual.reference import ROOT
@@ -21,3 +22,15 @@ def test_commands_do_not_load_the_types():
         imports = [one for one in body if isinstance(one, ast.ImportFrom)]
         names = {name for one in imports for name in (one.module, *(f"{one.module}.{a.name}" for a in one.names))}
         assert "rewinddb.cli.rows" not in names, f"{path.name}: import the row types under TYPE_CHECKING"
+
+
+def test_optional_fields_that_commands_read_exist():
+    """mypy accepts `row.get("name")` and `"name" in row` for any name, so it would miss a renamed field there."""
+    fields = set(re.findall(r'^ +"?(\w+)"?: ', (ROOT / TYPES_FILE).read_text(encoding="utf-8"), re.MULTILINE))
+    other_keys = {"applied", "last", "resilient_parsing"}  # of a member's `log`, and of click
+    for path in (ROOT / "cli").glob("*.py"):
+        text = path.read_text(encoding="utf-8")
+        if "rewinddb.cli.rows" in text or "rewinddb.cli.system_tables" in text or path.name == "output.py":
+            read = re.findall(r'\.get\("([a-z_]+)"|"([a-z_]+)" (?:not )?in [a-z]', text)
+            unknown = {got or tested for got, tested in read} - fields - other_keys
+            assert not unknown, f"{path.name} reads fields that no row has"
