@@ -1,6 +1,7 @@
 """Queries on the system tables `members` and `invitations`."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from rethinkdb import r
@@ -23,6 +24,7 @@ class FakeCluster:
 
     cluster_id = "c"
     member_id = 1
+    links = SimpleNamespace(link_problem=lambda member_id: "")
 
     def __init__(self, world):
         self.world = world
