@@ -5,6 +5,7 @@
     open_files, control_groups          resource limits
     keepalive                           TCP keepalive
     garbage_collector, fast_imports     when Python collects garbage
+    late_imports                        features that are loaded on first use
 
 This package contains no database logic.
 """

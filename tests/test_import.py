@@ -30,13 +30,19 @@ def test_driver_is_extended(imports):
 
 
 SLOW = ("cronsim", "logging.config", "pycurl", "rethinkdb", "yaml", "zoneinfo")
+LATE = (
+    "rewinddb.backup.images.retirement",
+    "rewinddb.backup.recovery.restore.index_jobs",
+    "rewinddb.backup.service.undo.undo_runner",
+    "rewinddb.backup.vaults.archiving.archive_job",
+)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "unwanted"),
     [
-        ("app.assembly", SLOW),
+        ("app.assembly", (*SLOW, *LATE)),
         ("cli.main", ("asyncio", "msgspec", "twisted", *SLOW)),
         ("cli.backup", ("asyncio", "cryptography", "twisted", "yaml")),
         ("cli.querying.query", ("asyncio", "rewinddb.backup", "rewinddb.dump.exports", "twisted", "yaml")),

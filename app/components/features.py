@@ -242,7 +242,7 @@ class Features:
         self.time_travel.evict_all()
         self._inherited_log.discard()
         self._history_log.close_scans()
-        self.history.undos.conflicts.forget_all()
+        self.history.undo_conflicts.forget_all()
 
     def _unlink_copies(self) -> None:
         self._context.feeds.streams.end_before(self._retention.discard_before)

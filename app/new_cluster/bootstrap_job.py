@@ -26,7 +26,7 @@ from rewinddb.backup.recovery.reading.target_scan import scan_to_target
 from rewinddb.backup.recovery.restore.latest_state import cluster_to_recover, plan_latest
 from rewinddb.backup.recovery.restore.restore_directory import NewCluster, restore_to_directory
 from rewinddb.backup.service.declared.bootstrap_access import bootstrap_access, declared_vaults
-from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
+from rewinddb.backup.vaults.archiving.lease_tokens import MARK_INTERVAL_S
 from rewinddb.backup.vaults.format.access import VaultAccess, open_vault
 from rewinddb.backup.vaults.format.vault import LABEL, Vault, VaultUnavailable
 from rewinddb.backup.vaults.format.vault_contents import IMAGES, list_segments

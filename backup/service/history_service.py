@@ -1,5 +1,7 @@
 """Runs the restores and undos of a running server, and serves the system tables that show its past."""
 
+from typing import TYPE_CHECKING
+
 from rewinddb.backup.service.history_tables import history_tables
 from rewinddb.backup.service.proxied_source import ProxiedSource
 from rewinddb.backup.service.restore.index_builds import RestoredIndexBuilds
@@ -7,13 +9,18 @@ from rewinddb.backup.service.restore.request import RESTORES, RestoreJob, restor
 from rewinddb.backup.service.restore.restore_runner import RestoreRunner, describe_restore
 from rewinddb.backup.service.restore.row_receiver import RestorePorts
 from rewinddb.backup.service.service import BackupService
-from rewinddb.backup.service.undo.request import UNDOS, undos_table
-from rewinddb.backup.service.undo.undo_runner import UndoRunner, describe_undo
+from rewinddb.backup.service.undo.conflict_files import ConflictFiles
+from rewinddb.backup.service.undo.request import UNDOS, UndoJob, undos_table
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.server.context import ServerContext
-from rewinddb.server.jobs.queue import Job, JobQueue
+from rewinddb.server.jobs.documents import LogEvent
+from rewinddb.server.jobs.queue import SUCCESSFUL, Job, JobQueue
 from rewinddb.server.system_tables import SystemTable
 from rewinddb.storage.compactions import COMPACTIONS
 from rewinddb.storage.engine_activity import is_compacting
+
+if TYPE_CHECKING:
+    from rewinddb.backup.service.undo.undo_runner import UndoRunner
 
 
 class HistoryService:
@@ -24,7 +31,7 @@ class HistoryService:
         self._backups = backups
         self.source: ProxiedSource | None = None
         context, documents, seconds = backups.context, server.documents, server.launcher.seconds
-        ports = RestorePorts(
+        self._ports = ports = RestorePorts(
             data=server.replica,
             fibers=server.fibers,
             launcher=server.launcher,
@@ -37,25 +44,26 @@ class HistoryService:
         )
         self.restores = RestoreRunner(ports, documents, server.machine, lambda: backups.history.checkpoints.is_frozen)
         self.restored_indexes = RestoredIndexBuilds(context, server.machine, self.restores.staged_entries)
-        self.undos = UndoRunner(ports)
+        self.undo_conflicts = ConflictFiles(backups.history.scratch_dir, server.launcher.call_later)
+        self._undo_runner = LateImport("undo", _import_undo_runner, context.in_thread)
         self.restore_queue = JobQueue(
             RESTORES, documents, seconds=seconds, work=self._restore, describe=describe_restore
         )
-        self.undo_queue = JobQueue(UNDOS, documents, seconds=seconds, work=self.undos.undo, describe=describe_undo)
+        self.undo_queue = JobQueue(UNDOS, documents, seconds=seconds, work=self._undo, describe=describe_undo)
 
     def tables(self) -> list[SystemTable]:
         """Returns the tables of the jobs, and those that query the past."""
         return [
             restores_table(self.restore_queue),
             undos_table(self.undo_queue),
-            self.undos.conflicts.table(),
+            self.undo_conflicts.table(),
             *history_tables(
                 self._backups.history, self._backups.tasks, self._server.replica.destructive.news.latest_ms
             ),
         ]
 
     def connect_source(self, source: ProxiedSource) -> None:
-        self.source = self.undos.replicated = source
+        self.source = source
 
     def tick(self) -> None:
         self.restores.tick()
@@ -63,3 +71,27 @@ class HistoryService:
     async def _restore(self, job: Job[RestoreJob]) -> RestoreJob:
         locally = self.restores.restore
         return await (locally(job) if self.source is None else self.source.restore(job, locally))
+
+    async def _undo(self, job: Job[UndoJob]) -> UndoJob:
+        runner = await self._undo_runner.load()
+        return await runner(self._ports, self.undo_conflicts, self.source).undo(job)
+
+
+def _import_undo_runner() -> type[UndoRunner]:
+    from rewinddb.backup.service.undo.undo_runner import UndoRunner
+
+    return UndoRunner
+
+
+def describe_undo(job: UndoJob) -> LogEvent:
+    """Describes a finished undo for `backup_log`."""
+    if job.state != SUCCESSFUL:
+        event, details = "undo preview failed" if job.dry_run else "undo failed", f": {job.error}"
+    elif job.dry_run:
+        event, details = "undo planned", ""
+    else:
+        counts = f"{job.changed} changed, {job.inserted} inserted, {job.deleted} deleted"
+        event, details = "undo successful", f": rows {counts} in {job.seconds} s"
+    names = ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")
+    fields = {name: getattr(job, name) for name in names}
+    return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "undo": job.id, "query": job.undo})

@@ -5,7 +5,6 @@ import time
 from msgspec import Struct
 from msgspec.structs import replace
 
-from rewinddb.backup.images.retirement import purge_history
 from rewinddb.backup.vault_requests import WriteRequest
 from rewinddb.backup.vaults.archiving.writers import writing_to
 from rewinddb.backup.vaults.format.erasure_list import add_erasures
@@ -100,5 +99,7 @@ def store_erasures(request: StoreErasures, pipe: SimplePipe) -> None:
 
 
 def purge_vault(request: PurgeVault, pipe: SimplePipe) -> list[str]:
+    from rewinddb.backup.images.retirement import purge_history  # a server imports this module only for the requests
+
     with writing_to(request.vault.open(), request.writer) as vault:
         return purge_history(vault, request.image, request.predecessors, pipe.step)

@@ -8,19 +8,22 @@ import logging
 import secrets
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from twisted.internet.defer import ensureDeferred
 
 from rewinddb.backup.recovery.restore.entry_staging import StagedTable
-from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
 from rewinddb.backup.service.context import BackupContext
 from rewinddb.model.errors import Overloaded, RewindError
 from rewinddb.model.scratch_databases import scratch_databases
+from rewinddb.operating_system.late_imports import LateImport
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.server.jobs.messages import Progress
 from rewinddb.storage.machine import Machine
 from rewinddb.storage.sindex_bulk import BulkIndexBuild, IndexFiles
+
+if TYPE_CHECKING:
+    from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -34,6 +37,7 @@ class RestoredIndexBuilds:
     def __init__(self, context: BackupContext, machine: Machine, staged: Callable[[], list[StagedTable]]) -> None:
         self._staged = staged
         self._context = context
+        self._request_class = LateImport("building indexes in parallel", _import_request, context.in_thread)
         self._machine = machine
         self._examined_revision = -1
 
@@ -58,10 +62,11 @@ class RestoredIndexBuilds:
         context = self._context
         scratch = context.work_dir / f"indexes-{secrets.token_hex(6)}"
         try:
+            new_request = await self._request_class.load()
             scratch.mkdir(parents=True)
             await self._take_checkpoint(scratch / "rows")
             staged = [table for table in self._staged() if self._machine.has_only_packed_rows(table.table_id)]
-            request = WriteIndexFiles(index_ids=index_ids, scratch=scratch, staged=staged)
+            request = new_request(index_ids=index_ids, scratch=scratch, staged=staged)
             build.supply(await self._write_files(build, request))
             await self._ingest(build)
             if build.is_complete:
@@ -101,3 +106,9 @@ class RestoredIndexBuilds:
                 await self._context.sleeper.sleep(0)
             except Overloaded:
                 await self._context.sleeper.sleep(STALL_RETRY_S)
+
+
+def _import_request() -> type[WriteIndexFiles]:
+    from rewinddb.backup.recovery.restore.index_jobs import WriteIndexFiles
+
+    return WriteIndexFiles

@@ -23,7 +23,7 @@ from rewinddb.backup.service.documents import TASKS, VAULTS, VaultDocument
 from rewinddb.backup.service.service import BackupService
 from rewinddb.backup.service.succession.fence import Fence
 from rewinddb.backup.service.succession.vault_jobs import FindRelatives, Standing
-from rewinddb.backup.vaults.archiving.archive_job import MARK_INTERVAL_S
+from rewinddb.backup.vaults.archiving.lease_tokens import MARK_INTERVAL_S
 from rewinddb.backup.vaults.planning.lineage import ID_DIGITS, Relative
 from rewinddb.backup.vaults.planning.successors import base_url
 from rewinddb.model.issue import Issue

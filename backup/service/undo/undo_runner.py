@@ -49,10 +49,10 @@ from rewinddb.model.users import USERS
 from rewinddb.operating_system.os_calls import remove_tree
 from rewinddb.reql.context.historical_permissions import HistoricalTable, describe_unreadable_past, first_readable_index
 from rewinddb.reql.context.permissions import ADMIN
-from rewinddb.server.jobs.documents import LogEvent, Timestamp
+from rewinddb.server.jobs.documents import Timestamp
 from rewinddb.server.jobs.launcher import WorkerFailed
 from rewinddb.server.jobs.messages import Progress
-from rewinddb.server.jobs.queue import SUCCESSFUL, Job
+from rewinddb.server.jobs.queue import Job
 
 log = logging.getLogger("rewinddb.backup")
 
@@ -78,11 +78,11 @@ PROXIED_WARNING: Final = (
 
 
 class UndoRunner:
-    def __init__(self, ports: RestorePorts) -> None:
-        self.replicated: ProxiedSource | None = None
+    def __init__(self, ports: RestorePorts, conflicts: ConflictFiles, replicated: ProxiedSource | None) -> None:
+        self.replicated = replicated
         self._ports = ports
         self._history = ports.history
-        self.conflicts = ConflictFiles(ports.history.scratch_dir, ports.launcher.call_later)
+        self.conflicts = conflicts
 
     async def undo(self, job: Job[UndoJob]) -> UndoJob:
         """Runs an undo and returns its final document."""
@@ -335,17 +335,3 @@ def _worker_request(
 
 def _ms(time: Timestamp | None) -> int:
     return 0 if time is None else round(time.epoch_time * 1000)
-
-
-def describe_undo(job: UndoJob) -> LogEvent:
-    """Describes a finished undo for `backup_log`."""
-    if job.state != SUCCESSFUL:
-        event, details = "undo preview failed" if job.dry_run else "undo failed", f": {job.error}"
-    elif job.dry_run:
-        event, details = "undo planned", ""
-    else:
-        counts = f"{job.changed} changed, {job.inserted} inserted, {job.deleted} deleted"
-        event, details = "undo successful", f": rows {counts} in {job.seconds} s"
-    names = ("name", "rows", "changed", "inserted", "deleted", "seconds", "error")
-    fields = {name: getattr(job, name) for name in names}
-    return LogEvent(event, f"{event}: {job.name}{details}", {**fields, "undo": job.id, "query": job.undo})

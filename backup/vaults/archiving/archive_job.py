@@ -35,6 +35,7 @@ from rewinddb.backup.vault_requests import (
 from rewinddb.backup.vaults.archiving.claim_watch import ClaimWatch, create_claims_directory
 from rewinddb.backup.vaults.archiving.compaction import HistoryMismatch
 from rewinddb.backup.vaults.archiving.lease import POLL_INTERVAL_S, LeaseHeld, WriterLease
+from rewinddb.backup.vaults.archiving.lease_tokens import MARK_INTERVAL_S
 from rewinddb.backup.vaults.archiving.maintenance import Maintenance
 from rewinddb.backup.vaults.archiving.shipping import LastSegmentMissing, Shipper
 from rewinddb.backup.vaults.archiving.writers import ServerJob
@@ -56,7 +57,6 @@ from rewinddb.wal.record import Record
 
 MIN_RETRY_DELAY_S: Final = 0.5
 MAX_RETRY_DELAY_S: Final = 30.0
-MARK_INTERVAL_S: Final = 10.0  # other servers rely on a change of the vault this often (`lease`)
 BUSY_MARK_INTERVAL_S: Final = 60.0  # on a remote store, while segments are such changes
 REVIEW_INTERVAL_S: Final = 60.0
 

@@ -23,6 +23,7 @@ from rewinddb.operating_system.os_calls import write_atomically
 from rewinddb.operating_system.paths import entries
 
 WRITERS: Final = "writers"
+MARK_INTERVAL_S: Final = 10.0  # other servers rely on a change of the vault this often (`lease`)
 RENEW_INTERVAL_S: Final = 10.0
 IDLE_RENEW_INTERVAL_S: Final = 30.0  # while only marks are written
 MAX_MISSED_RENEWALS: Final = 2  # a member may have missed this many renewals
