@@ -128,10 +128,10 @@ class TimeTravelCache:
 
     def data(self, run: Any, at: Any) -> PastData:
         """Returns the data at the target `at`. Raises ReqlOpFailedError if unavailable, or ReqlResourceLimitError."""
-        run.data.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
+        run.freshness.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
         try:
             parsed = parse_recovery_target(text := target_text(at, self.now_ms(), "at"), self.now_ms())
-            key, target = self._resolve(text, run.data.applied_index)
+            key, target = self._resolve(text, run.freshness.applied_index)
         except BadSetting as error:
             raise ReqlOpFailedError(str(error)) from error
         point = self._acquire(run, key, target)
