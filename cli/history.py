@@ -124,8 +124,7 @@ def diff(names: tuple[str, ...], start: str, end: str, max_keys: int, **flags: A
         server = pop_connection_params(flags)
         if (opened := vault_args.open_for(end, server)) is None:
             with AdminClient(server) as client:
-                fields = selection.as_fields()  # the previous release understands only the names by themselves
-                key = [start, end, *([fields] if selection.where else fields.values())]
+                key = [start, end, selection.as_fields()]
                 result: DiffReport = client.search("differences", key, quiet=output.quiet, title="comparing")
             for table in result["tables"]:
                 table["more_keys"] += max(len(table["keys"]) - max_keys, 0)

@@ -126,7 +126,7 @@ class TimeTravelCache:
         self._waiting: dict[str, dict[str, dict[_Use, None]]] = {}  # by user and key, in the order of their turns
         self._slots = UserSlots(MAX_OPEN_POINTS, RESERVED_FOR_ADMIN)
 
-    def data(self, run: Any, at: Any) -> PastData:
+    def data(self, run: Env, at: Any) -> PastData:
         """Returns the data at the target `at`. Raises ReqlOpFailedError if unavailable, or ReqlResourceLimitError."""
         run.freshness.prepare_read(run.read_mode)  # a lagging member forwards the query to the leader
         try:
@@ -190,7 +190,7 @@ class TimeTravelCache:
                     return key, target
         return target, target
 
-    def _acquire(self, run: Any, key: str, target: str) -> _PointInTime:
+    def _acquire(self, run: Env, key: str, target: str) -> _PointInTime:
         """Returns the point for a key, after waiting for a slot if necessary. It is in use until the query ends."""
         use = _Use(run.user, key, target, self._release)
         run.own(use)
