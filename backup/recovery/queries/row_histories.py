@@ -232,13 +232,12 @@ def _condition_names(table: WrittenTable, request: ReadRowHistories) -> tuple[st
 
 def decode_history(row: bytes) -> RowHistory:
     """Decodes a row that `read_row_histories` sent."""
-    run = decode_sole_run(row)
-    return _DECODER.decode(row) if run is None else run.history()
+    return decode_sole_run(row).history() if is_sole_run(row) else _DECODER.decode(row)
 
 
-def decode_sole_run(row: bytes) -> SoleRun | None:
-    """Decodes a row that was sent in the short form, or else returns None."""
-    return _SOLE_RUN_DECODER.decode(row) if row[0] == _SOLE_RUN_START else None
+def is_sole_run(row: bytes) -> bool:
+    """Whether a row was sent in the short form, which `decode_sole_run` reads."""
+    return row[0] == _SOLE_RUN_START
 
 
 def encode_reverted(by_row: Iterable[Iterable[RevertedItems]]) -> str:
@@ -265,7 +264,7 @@ def _revert_records(entry: LogEntry) -> Iterator[Write]:
 
 _ENCODER: Final = msgspec.msgpack.Encoder()
 _DECODER: Final = msgspec.msgpack.Decoder(RowHistory)
-_SOLE_RUN_DECODER: Final = msgspec.msgpack.Decoder(SoleRun)
+decode_sole_run: Final = msgspec.msgpack.Decoder(SoleRun).decode
 _SOLE_RUN_START: Final = _ENCODER.encode(SoleRun(0, 0, None, None))[0]  # it has the length of the array
 _EncodedRow = tuple[int, bytes, bytes]  # table ID, key, history
 

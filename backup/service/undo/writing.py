@@ -10,6 +10,8 @@ Write hooks do not run, since they would alter the old values; `check_table_perm
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
+from itertools import compress
+from operator import not_
 from time import thread_time
 from typing import Final, NamedTuple
 
@@ -20,6 +22,7 @@ from rewinddb.backup.recovery.queries.row_histories import (
     decode_history,
     decode_sole_run,
     encode_reverted,
+    is_sole_run,
 )
 from rewinddb.backup.recovery.queries.undo_targets import WrittenTable
 from rewinddb.backup.service.restore.writing import POLL_S, PipelinedData, ReceivedChunk
@@ -162,7 +165,7 @@ class UndoBatch:
         rows: RowBatch,
         table: UndoneTable,
         keys: list[bytes],
-        runs: list[SoleRun | None],
+        runs: Iterable[SoleRun],
         selective: SelectiveUndo | None,
     ) -> int:
         """`add` for rows that need no merge. Returns their number, up to the first that is left to `add`."""
@@ -170,8 +173,6 @@ class UndoBatch:
         puts_rows = rows.has_checks or not is_dry
         changed = inserted = deleted = unchanged = size = 0
         for key, run in zip(keys, runs, strict=True):
-            if run is None:
-                break
             now, row, changes = run.after, run.before, None
             if selective is not None:
                 if (undone := selective.undo(run)) is None:
@@ -332,40 +333,41 @@ class RowUndo:
         """Adds rows of a chunk to a batch for one time slice, without yielding. Returns their number."""
         data, job, table_id = self.data, self.job.row, table.live.table_id
         keys, encoded, budget = chunk.keys[part], chunk.rows[part], CpuBudget(TIME_SLICE_S, thread_time)
-        runs = self._sole_runs(table, chunk.table_id, keys, encoded)
-        read = [key for key, run in zip(keys, runs, strict=True) if run is None]
+        is_sole = self._find_sole_runs(table, chunk.table_id, keys, encoded)
+        read = list(compress(keys, map(not_, is_sole)))
         live = dict(zip(read, data.get_pending_many(table_id, read), strict=True))
         at = 0
         while at < len(keys) and not (at and budget.is_spent(self.fibers.run_s())):
             end = min(at + SOLE_RUN_ROWS, len(keys))
             while at < end:
-                if runs[at] and not self._unmatched_fields and self._unmatched_selection.is_everything:
-                    at += batch.add_sole_runs(rows, table, keys[at:end], runs[at:end], self._selective)
+                if is_sole[at] and not self._unmatched_fields and self._unmatched_selection.is_everything:
+                    sole = slice(at, at + [*is_sole[at:end], False].index(False))
+                    runs = map(decode_sole_run, encoded[sole])
+                    at += batch.add_sole_runs(rows, table, keys[sole], runs, self._selective)
                     if at == end:
                         break
-                key, run = keys[at], runs[at]
-                history = self._history(table, key, encoded[at], run.after if run else live[key])
+                key = keys[at]
+                now = decode_sole_run(encoded[at]).after if is_sole[at] else live[key]
+                history = self._history(table, key, encoded[at], now)
                 if self._selects(batch, chunk.table_id, table, key, history):
                     undone = undo_row(history, job.overwrite, job.delta, self._fields)
-                    if undone.row != history.row and self._is_overdue(table, undone.row):
+                    if undone.row != now and self._is_overdue(table, undone.row):
                         batch.totals.count_overdue(table.name, key)
                     else:
                         batch.add(data, rows, table, key, history, undone)
                 at, end = at + 1, min(end, at + TIME_CHECK_ROWS)
         return at
 
-    def _sole_runs(
-        self, table: UndoneTable, table_id: int, keys: list[bytes], encoded: list[bytes]
-    ) -> list[SoleRun | None]:
-        """Returns a run for each row that nobody else has written, up to the end of the log as `_open` has read it.
+    def _find_sole_runs(self, table: UndoneTable, table_id: int, keys: list[bytes], encoded: list[bytes]) -> list[bool]:
+        """Marks the rows that nobody else has written, up to the end of the log as `_open` has read it.
 
         The worker has shown that up to its last entry, for the table with this ID. `later` has all the rest.
         """
         has_overdue_rows = self.source.matchers is not None and TableDefinition.of(table.live).is_expiring
         if table.live.table_id != table_id or self.job.row.into is not None or has_overdue_rows:
-            return [None] * len(keys)
+            return [False] * len(keys)
         written = self.source.later.written_among(table_id, keys)
-        return [None if key in written else decode_sole_run(row) for key, row in zip(keys, encoded, strict=True)]
+        return [is_sole_run(row) and key not in written for key, row in zip(keys, encoded, strict=True)]
 
     def _open(self, chunk: ReceivedChunk) -> RowBatch | None:
         """Opens a batch for the rows of a chunk, with the log read to its end. None if their table is gone."""

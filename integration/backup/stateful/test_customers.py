@@ -21,7 +21,9 @@ SEEDS = 30 if os.environ.get("HYPOTHESIS_PROFILE") == "explore" else 3
 def test_repairs_of_customers_and_requests_agree_with_model(tmp_path, run_seed, monkeypatch):
     ways, hold = Counter(), tmp_path / "hold"
     monkeypatch.setenv("HELD_JOBS", str(hold))
-    with closing(Cluster(tmp_path, commands=[patched(COMMAND, "held_jobs")], is_proxied=False)) as cluster:
+    with closing(
+        Cluster(tmp_path, commands=[patched(COMMAND, "held_jobs", "short_sweeps")], is_proxied=False)
+    ) as cluster:
         cluster.grow(3)
         with cluster.leader().connect() as conn:
             add_vault(conn, f"file://{tmp_path}/vault")
