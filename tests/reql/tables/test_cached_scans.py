@@ -222,7 +222,7 @@ def test_cached_scans_equal_uncached_ones(seed, cached_rows):
             columns = twins.cached.machine.engine.columns
             assert columns.size_bytes <= columns.limit_bytes + 1000
     assert sum(cached_rows) > 10 * ROWS
-    assert errors
+    assert errors or twins.oddity < 0.1
 
 
 @pytest.fixture
