@@ -135,6 +135,8 @@ class TarReader:
         left = _MAX_TRAILER_BYTES
         while data := self._stream.read(1 << 18):
             left -= len(data)
+            if b"ustar" in data:  # the mark of a header. Other bytes may be padding, which old programs did not clear
+                raise UnfitArchive("Another archive follows the end of the first.", "Restore them one at a time.")
             if left < 0:
                 raise UnfitArchive("Too much data follows the end of the archive.")
 

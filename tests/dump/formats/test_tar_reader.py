@@ -66,6 +66,7 @@ def test_regular_files_are_found_and_extensions_apply_once(data, found, stream):
         (b"id,name\n", "not an archive."),
         (b"\xff" * 512, "The checksum in a header of the archive is not a number."),
         (entry(), "The archive is truncated. Copy"),
+        (entry() + END + tarfile.TarInfo("second").tobuf() + END, "Another archive follows"),
         (entry() + b"text", "A header ends 508 bytes too early."),
         (entry(b"xyz")[:512], "The data of a ends 3 bytes too early."),
         (entry(b"xyz")[:1000], "A member ends 24 bytes too early."),
