@@ -202,7 +202,7 @@ def outcome_fields(incomplete: list[str], *, is_preview: bool = False) -> dict[s
 
 
 def last_line(document: Mapping[str, Any]) -> list[str]:
-    return ["restore successful"] if document["state"] == "successful" else []
+    return ["restore successful"] if document["state"] == "successful" and not omissions_of(document) else []
 
 
 def warnings_of(row: Mapping[str, Any], where: Iterable[str]) -> list[str]:

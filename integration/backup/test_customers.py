@@ -229,7 +229,8 @@ def test_unknown_or_ambiguous_key_does_not_stop_the_others(conn, command):
     for repair in (("restore", "--to", target, "--replace"), ("undo", "--by", "admin", "--since", target)):
         for key, why in (("9", "spelling"), ("8", "ambiguous")):
             TENANTS.update({"plan": "free"}).run(conn)
-            assert why in command(*repair, "--table", "test.tenants", "--key", key, "--key", "7", expect=1).stderr
+            report = command(*repair, "--table", "test.tenants", "--key", key, "--key", "7", expect=1)
+            assert why in report.stderr and "successful" not in report.stdout
             assert [TENANTS.get(one)["plan"].run(conn) for one in (7, 8)] == ["pro", "free"]
     report = command("erase", "test.tenants", "8", "9", "7", expect=1)
     assert "Key 9: no versions" in report.stdout and "key 8 is ambiguous" in report.stderr
@@ -282,6 +283,14 @@ def test_erasure_covers_every_version_and_can_be_repeated_as_a_purge(conn, comma
     assert "test.plans" not in again.stdout and "No condition covers test.plans" in again.stderr
     again = command("erase", "test", *WHERE)
     assert "test.plans" not in again.stdout and "No condition covers test.plans" in again.stderr
+
+
+def test_erasure_does_not_warn_of_a_source_that_it_also_covers(conn):
+    fill(conn)
+    done(conn, "restores", to="latest", table="test.tasks", **{"as": {"test.tasks": "test.copy"}})
+    for tables, warns in (("test", False), ("test.copy", True)):
+        erased = done(conn, "erasures", table=tables, where="tenant=7", dry_run=True)
+        assert any("test.tasks is where rows" in warning for warning in erased["warnings"]) == warns
 
 
 def test_user_selects_only_among_the_rows_that_it_may_read(server, conn):

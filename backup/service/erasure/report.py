@@ -62,7 +62,8 @@ class Findings:
                 named.setdefault(table_id, relation)
         return named
 
-    def describe(self, job: ErasureJob, earlier: ErasureList) -> ErasureJob:
+    def describe(self, job: ErasureJob, earlier: ErasureList, selected: Collection[str] = ()) -> ErasureJob:
+        """`selected` names the tables in which the same job erases rows of their own."""
         by_key: Counter[bytes] = Counter()
         by_table: Counter[int] = Counter()
         for (table_id, key), count in self._versions.items():
@@ -84,7 +85,7 @@ class Findings:
             versions=[by_key[key] for key in self._keys],
             not_there=[at for at, key in enumerate(self._keys) if key not in existing],
             erased_before=erased_before,
-            warnings=sorted(set(self._spared_warnings(job))),
+            warnings=sorted(set(self._spared_warnings(job, selected))),
             incomplete=list(_describe_unknown(job, unknown)) or UNSET,
         )
 
@@ -109,14 +110,15 @@ class Findings:
             for (is_copy, is_source, name), table_ids in sorted(joined.items())
         ]
 
-    def _spared_warnings(self, job: ErasureJob) -> Iterator[str]:
+    def _spared_warnings(self, job: ErasureJob, selected: Collection[str]) -> Iterator[str]:
         spared = self.spared()
         for table_id, relation in spared.items():
             latest, why = self._graph.latest(table_id), REASONS[relation].format(job.table)
             if latest.table_id not in self._graph.live:
                 yield f"The dropped table {latest.name} {why}, and keeps the past of its rows."
             elif table_id == latest.table_id:
-                yield f"{latest.name} {why}, and keeps its rows and their past."
+                if latest.name not in selected:
+                    yield f"{latest.name} {why}, and keeps its rows and their past."
             elif latest.table_id not in spared:
                 yield f"{latest.name} before it was restored {why}, and keeps the past of its rows."
 

@@ -250,6 +250,7 @@ class ErasureRunner:
         earlier = ErasureList(self._documents.all(ERASURE_LIST).values())
         covered, named, reports = set[int](), set[int](), list[ErasureJob]()
         proxied = self._proxied()
+        selected = {name for part in parts for name, keys in part.items() if keys and row.where}
         for name, keys in (item for part in parts for item in part.items()):
             planned = self._cover(row, name, keys, graph)
             covered.update(table_ids := [one for coverage in planned for one in coverage.covered])
@@ -268,7 +269,7 @@ class ErasureRunner:
             known = {one: counted.versions[one] for one in product(searched, keys) if one in counted.versions}
             findings = Findings(graph, planned, keys, known, current)
             named.update(findings.spared())
-            reports.append(findings.describe(replace(row, table=name), earlier))
+            reports.append(findings.describe(replace(row, table=name), earlier, selected))
         row = joined_reports(row, reports) if row.where else reports[0]
         vaults = self._documents.all(VAULTS).values()
         others = [
