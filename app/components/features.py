@@ -72,18 +72,7 @@ class Features:
         self._retention, self._disk_usage = retention, storage.disk_space.usage
         settings, checkpoints = context.settings, storage.checkpoints
 
-        self.backups = BackupService(context, checkpoints=checkpoints, log_limit=log_limit)
-        self.backups.connect(context.cluster, context.shared_status)
-        context.system_tables.add(*backup_tables(self.backups, settings.backup.enabled))
-        self.history = HistoryService(context, self.backups)
-        context.system_tables.add(*self.history.tables())
-        context.issues.add(lambda catalog, identifier_format: self.backups.issues())
-        self.departures = cluster.create_departures(self.backups.progress)
-        queues: dict[str, JobQueue[Any]] = {"restore": self.history.restore_queue, "undo": self.history.undo_queue}
-        writers = RunningWriters(context, self.backups, queues)
-        self.succession = SuccessionService(context, self.backups, writers, end_feeds)
-        self.declared_backups = DeclaredBackups(context, self.backups)
-        self.automatic_backups = AutomaticBackups(context.documents, self.backups.archiver, self.backups.inventory)
+        self._create_backups(context, storage, cluster, log_limit, end_feeds)
         self._connect_history(context, storage)
 
         history = self.backups.history
@@ -140,6 +129,28 @@ class Features:
             self.backups.scheduler.clock_step_effects,
         )
         self._collection_listeners = self._create_collection_listeners()
+
+    def _create_backups(
+        self,
+        context: ServerContext,
+        storage: Storage,
+        cluster: ClusterService,
+        log_limit: Callable[[], int],
+        end_feeds: Callable[[], None],
+    ) -> None:
+        """Creates the services that write to vaults, and those that restore and undo."""
+        self.backups = BackupService(context, checkpoints=storage.checkpoints, log_limit=log_limit)
+        self.backups.connect(context.cluster, context.shared_status)
+        context.system_tables.add(*backup_tables(self.backups, context.settings.backup.enabled))
+        self.history = HistoryService(context, self.backups)
+        context.system_tables.add(*self.history.tables())
+        context.issues.add(lambda catalog, identifier_format: self.backups.issues())
+        self.departures = cluster.create_departures(self.backups.progress)
+        queues: dict[str, JobQueue[Any]] = {"restore": self.history.restore_queue, "undo": self.history.undo_queue}
+        writers = RunningWriters(context, self.backups, queues)
+        self.succession = SuccessionService(context, self.backups, writers, end_feeds)
+        self.declared_backups = DeclaredBackups(context, self.backups)
+        self.automatic_backups = AutomaticBackups(context.documents, self.backups.archiver, self.backups.inventory)
 
     def _connect_history(self, context: ServerContext, storage: Storage) -> None:
         """Lets queries read past states, and lets resumed feeds read beyond the retained log."""
