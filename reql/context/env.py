@@ -250,7 +250,7 @@ class Env:
         self.profile: Trace | None = None  # of a query that is profiled
         self._now: float | None = None
         self.feeds: list[Any] = []  # the changefeeds that this query opened
-        self.is_atomic = self.is_live = False  # `data` is an attempt of an atomic query, or a run of a live query
+        self.is_atomic = self.is_live = False  # it reads an attempt of an atomic query, or a run of a live query
         self.checks_text_size = False  # see model/json_size
         self.stored: Any = None  # `partial.PartialRows` of the current chunk, if its rows are fully decoded
         self.has_copies = False  # an array was repeated, so static size bounds do not hold
